@@ -1,5 +1,5 @@
 # Boreal's C libraries. pip runs this through scikit-build-core (pyproject.toml), and
-# boreal/libraries.py finds the results. CI adds CFLAGS=-Werror.
+# boreal/system/libraries.py finds the results. CI adds CFLAGS=-Werror.
 cmake_minimum_required(VERSION 3.20)
 set(CMAKE_LINK_DEPENDS_USE_LINKER OFF)  # zig's linker cannot write dependency files
 project(boreal LANGUAGES C)

@@ -11,14 +11,14 @@ ORACLE := tests/integration/redo/test_oracle.py
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.installed
 EXTRAS_STAMP := $(VENV)/.installed-extras
-# boreal/extras.py and build_support/aws.sh wait for this lock.
+# boreal/installation/extras.py and build_support/aws.sh wait for this lock.
 EXTRAS_LOCK := $(VENV)/.installing-extras
 DEV_STAMP := $(VENV)/.installed-dev
 PIP    := $(BIN)/pip --quiet --disable-pip-version-check
 PACKAGES := aws_api boreal boreal_cli boreal_console boreal_launcher compute_node control_plane db_proxy kubernetes_operator lab storage_node warehouse
 C_FILES := $(shell find $(PACKAGES) -name "*.[ch]")
 DEV_EXTRAS := dev $(shell command -v cc >/dev/null || echo compiler)
-UV_INSTALL = build_support/uv-install.sh $(BIN)
+UV_INSTALL = build_support/uv.sh $(BIN) pip install --python $(BIN)/python --constraint constraints.txt
 SUBMAKE = $(MAKE) --silent --no-print-directory
 # A second make waits, and then finds the stamp up to date.
 LOCKED_MAKE = mkdir -p build && flock build/install.lock $(SUBMAKE)

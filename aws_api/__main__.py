@@ -32,7 +32,6 @@ from aws_api.regions.peers import Peers
 from aws_api.regions.routing import Router
 from aws_api.wire.connections import Runner
 from aws_api.wire.server import application
-from boreal.access_keys import AccessKeys
 from boreal.client.control import RemoteCluster, connect
 from boreal.engines import MYSQL, POSTGRES
 from boreal.engines.majors import MAJORS
@@ -43,15 +42,16 @@ from boreal.local.fleet import ENGINE
 from boreal.local.master_key import ensure_key_of
 from boreal.local.proxies import LoopbackProxies
 from boreal.local.proxy_processes import DetachedProxies
+from boreal.model.proxy_addresses import PublishedPorts
+from boreal.model.regions import DEFAULT_REGION
 from boreal.names import ENVIRONMENT_PREFIX
 from boreal.observability import logs
 from boreal.observability.metrics import served
-from boreal.port_range import parse_port_range
-from boreal.proxy_addresses import PublishedPorts
-from boreal.regions import DEFAULT_REGION
 from boreal.rpc.generated.catalog_pb2 import Placement
 from boreal.rpc.identity import AUTHORITY_FILE, Identity
 from boreal.rpc.options import identity_options, take_identity
+from boreal.security.access_keys import AccessKeys
+from boreal.system.port_range import parse_port_range
 
 _MIGRATION_ATTEMPTS = 240
 _MIGRATION_RETRY_S = 0.5
@@ -60,7 +60,7 @@ _MAX_PROXY_PORTS = 100
 _log = logs.Log()
 
 
-class Address(click.ParamType[tuple[str, int]]):
+class Address(click.ParamType):  # type: ignore[type-arg]  # generic only in newer click
     """HOST:PORT."""
 
     name = "HOST:PORT"

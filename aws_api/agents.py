@@ -16,10 +16,10 @@ from grpc import aio
 from aws_api.rds.context import RdsContext
 from aws_api.rds.inventory import Inventory
 from aws_api.rds.resources import Instance
+from boreal.concurrency.tasks import Backoff, TaskGroup
 from boreal.errors import BorealError
 from boreal.observability import logs
 from boreal.rpc.edge import calling
-from boreal.tasks import Backoff, TaskGroup
 
 _FIRST_RETRY_S: Final = 0.1
 _LONGEST_RETRY_S: Final = 2.0

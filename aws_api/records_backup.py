@@ -22,13 +22,13 @@ from typing import Final, NoReturn
 from aws_api.rds.context import RdsContext
 from aws_api.records import FORMAT, Rows
 from aws_api.records_merge import USERS_KINDS, Merge, adopted, recovered
+from boreal.concurrency.tasks import Backoff
+from boreal.concurrency.threads import in_thread
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import BadUsage, BorealError, DamagedObject, NewerFormat, OversizeRequest
 from boreal.observability import logs
 from boreal.rpc.edge import MAX_MESSAGE_BYTES
 from boreal.rpc.generated.replicator_pb2 import AwsRecordCopies, AwsRecords
-from boreal.tasks import Backoff
-from boreal.threads import in_thread
-from boreal.waiting import until_beat_s
 
 _KINDS: Final = (*USERS_KINDS, "Private", "ClusterRoles", "IamSigningKey")
 """Only the users' kinds make a copy necessary, and go to another fleet."""

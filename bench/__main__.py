@@ -81,7 +81,7 @@ def _reader_count(word: str) -> int:
     return number
 
 
-class _Choices(click.ParamType[tuple[Any, ...]]):
+class _Choices(click.ParamType):  # type: ignore[type-arg]  # generic only in newer click
     """A comma-separated list, without duplicates."""
 
     name = "list"

@@ -10,7 +10,7 @@ from bench.systems import Boreal
 from boreal.client.aws import AwsClient
 from boreal.errors import Internal
 from boreal.local import aws
-from boreal.regions import DEFAULT_REGION
+from boreal.model.regions import DEFAULT_REGION
 
 
 @contextmanager

@@ -15,9 +15,9 @@ import psutil
 
 from bench import alternating, harness
 from bench.systems import Boreal
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import ProcessFailed
 from boreal.names import REPLICATOR
-from boreal.waiting import wait_until
 
 _TIMEOUT_S = 300.0
 _LAG_BYTES = 1024 * 1024

@@ -37,13 +37,13 @@ from bench.harness import (
     write_result,
 )
 from bench.systems import Boreal
+from boreal.concurrency.waiting import wait_until
 from boreal.engines import MYSQL
 from boreal.engines.mysql.binaries import MysqlBinaries
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import BorealError, ProcessFailed
 from boreal.local import cluster
 from boreal.rpc.generated.control_pb2 import Event
-from boreal.waiting import wait_until
 from lab.deployments.local import LocalDeployment
 from lab.faults.journal import UndoAction
 from lab.faults.schedule import ScheduledFault

@@ -36,6 +36,7 @@ from boreal.operations.reporter import Silent
 from boreal.testing import Cluster
 from boreal.testing.mysql import MysqlTemplate
 from boreal.testing.postgres import PostgresTemplate
+from boreal.testing.requirements import Requirements
 from boreal.testing.run import Run
 from boreal.testing.template import TEMPLATE, with_database
 from boreal.testing.workspace import Workspace
@@ -146,7 +147,7 @@ def _databases_of_tests(engine: str, directory: Path, tests: int, seconds: Secon
     with (
         Cluster(engine=engine) as fleet,
         Workspace.create() as workspace,
-        closing(Run(workspace, data_dir=fleet.data_dir, source="", engine=engine)) as run,
+        closing(Run(workspace, data_dir=fleet.data_dir, source="", required=Requirements())) as run,
     ):
         for number in range(tests + 1):
             began = time.monotonic()

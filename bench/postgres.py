@@ -14,11 +14,11 @@ import psutil
 import psycopg
 
 from bench.load import Target
-from boreal import certificates
+from boreal.concurrency.waiting import wait_until
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import ProcessFailed
 from boreal.rpc.identity import PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
-from boreal.waiting import wait_until
+from boreal.security import certificates
 from compute_node.engines.postgres.server.configuration import shared_buffers_mib
 
 Session = psycopg.Connection[tuple[Any, ...]]

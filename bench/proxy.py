@@ -37,12 +37,12 @@ from bench.harness import (
 from bench.load import Target
 from bench.systems import Boreal
 from boreal.client.aws import AwsClient
+from boreal.concurrency.waiting import wait_until
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import BadUsage, ProcessFailed
-from boreal.files import allow_open_files
 from boreal.local.ports import accepts, free_ports
 from boreal.names import FIRST, HOST, is_proxy
-from boreal.waiting import wait_until
+from boreal.system.files import allow_open_files
 
 _CONNECTIONS = 20
 _MAX_CONNECTIONS = 200

@@ -29,10 +29,10 @@ from bench.postgres import query
 from bench.sustained.plan import SCALE_BYTES
 from bench.systems import Boreal
 from bench.workspace import stored_bytes
+from boreal.concurrency.waiting import wait_until
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import ProcessFailed
 from boreal.local import cluster, process_tree
-from boreal.waiting import wait_until
 
 _BOUND_S = 60.0
 

@@ -23,12 +23,12 @@ from bench.load import Target
 from bench.postgres import PostgresServer, query
 from bench.systems import Boreal
 from boreal.client.control import connect
+from boreal.concurrency.waiting import wait_until
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import ProcessFailed
 from boreal.local import cluster
 from boreal.local.ports import free_ports
 from boreal.names import REPLICATOR
-from boreal.waiting import wait_until
 from boreal_launcher import AS_MODULE
 
 _MB_A_SCALE = 15.7

@@ -23,10 +23,10 @@ import psycopg
 
 from bench.application import aws_client, create_role
 from bench.harness import command_errors, dir_option, fresh_cluster, results_option, write_result
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import ProcessFailed
 from boreal.local.ports import accepts, free_ports
 from boreal.names import FIRST, HOST
-from boreal.waiting import wait_until
 
 _SET_UP = """
     create extension aws_s3 cascade;

@@ -22,6 +22,7 @@ from bench.accounting import Kind, Tree, standby_kind, writer_kind
 from bench.load import Target
 from bench.postgres import START_S, PostgresServer
 from boreal.client.control import command_identity, connect
+from boreal.concurrency.waiting import wait_until
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import BorealError, Internal, NotNow, ProcessFailed
 from boreal.local import cluster, process_tree
@@ -34,7 +35,6 @@ from boreal.rpc import via
 from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import control_pb2, storage_pb2, storage_pb2_grpc
 from boreal.rpc.identity import Identity
-from boreal.waiting import wait_until
 from boreal_cli import status
 from lab import command
 from lab.cluster_fixture import discard

@@ -17,14 +17,17 @@ import pytest
 
 from boreal.names import ENGINE_TITLES
 
-_OPTIONS: Final = ("--boreal-data-dir", "--boreal-from", "--boreal-engine")
+_OPTIONS: Final = (
+    *("--boreal-data-dir", "--boreal-from"),
+    *("--boreal-engine", "--boreal-engine-version", "--boreal-locale"),
+)
 _VARIABLE: Final = "PYTEST_ADDOPTS"
 _RESTART_WITH: Final = pytest.StashKey[list[str]]()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the options that say what is cloned."""
-    data_dir, source, engine = _OPTIONS
+    data_dir, source, engine, engine_version, locale = _OPTIONS
     group = parser.getgroup("boreal")
     group.addoption(data_dir, type=Path, help="The cluster's --data-dir.")
     group.addoption(source, default="", help="Its clone or snapshot.  [default: main]")
@@ -33,6 +36,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         choices=list(ENGINE_TITLES),
         help="The engine that the tests need.  [default: the running cluster's, else postgres]",
     )
+    group.addoption(engine_version, help="The version that the tests need, such as 18.")
+    group.addoption(locale, help="The locale that the tests need, such as en_US.UTF-8.")
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from boreal.client.control import Place, RemoteCluster, connect
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BorealError, NotNow
-from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.local import aws, cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.master_key import ensure_key_of

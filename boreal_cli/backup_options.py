@@ -14,7 +14,7 @@ from boreal.names import MAX_RETENTION_DAYS
 _NONE: Final = "none"
 
 
-class ArchiveUrl(click.ParamType[str]):
+class ArchiveUrl(click.ParamType):  # type: ignore[type-arg]  # generic only in newer click
     """An archive's URL. A plain path becomes a file:// URL."""
 
     name = "url"

@@ -8,7 +8,6 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Any
 
-from boreal.capacity import CapacityRange
 from boreal.client.blue_green import (
     PROVISIONING,
     SWITCHING_OVER,
@@ -21,6 +20,7 @@ from boreal.client.catalog import CatalogClient
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.engines import lookup
 from boreal.errors import Failed, UnknownOutcome
+from boreal.model.capacity import CapacityRange
 from boreal.operations.interrupt import on_interrupt
 from boreal.operations.printable import printable
 from boreal.operations.reporter import Reporter

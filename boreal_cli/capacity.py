@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from boreal.capacity import ACU_MIB, Kind
 from boreal.client.capacity import range_of
 from boreal.client.control import Place, connect, of_control_plane
-from boreal.identifiers import identifier_of
+from boreal.model.capacity import ACU_MIB, Kind
+from boreal.model.identifiers import identifier_of
 from boreal.rpc.generated.catalog_pb2 import InstanceSpec
 from boreal_cli.status import Json
 from boreal_cli.table import Column, Line, line, table

@@ -7,8 +7,8 @@ from typing import Any, TypeVar
 
 import click
 
-from boreal.capacity import MAX_ACU, STEP_ACU, CapacityRange, InstanceCapacity, Kind
 from boreal.errors import BadUsage
+from boreal.model.capacity import MAX_ACU, STEP_ACU, CapacityRange, InstanceCapacity, Kind
 
 _F = TypeVar("_F", bound=Callable[..., Any])
 _RANGE_HELP = (
@@ -31,7 +31,7 @@ def parse_instance_capacity(text: str) -> InstanceCapacity:
         ) from None
 
 
-class _Range(click.ParamType[CapacityRange]):
+class _Range(click.ParamType):  # type: ignore[type-arg]  # generic only in newer click
     name = "min:max"
 
     def convert(

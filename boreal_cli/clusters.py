@@ -10,10 +10,10 @@ from boreal.client.capacity import range_of
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.engines import POSTGRES
 from boreal.errors import Failed, UnknownCall
-from boreal.identifiers import find_instance, identifier_of
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.migration.record import Stage, record_of
+from boreal.model.identifiers import find_instance, identifier_of
 from boreal.names import FIRST
 from boreal.operations.clusters import drop
 from boreal.operations.printable import printable

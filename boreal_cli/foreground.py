@@ -12,8 +12,8 @@ from typing import Final
 
 import click
 
-from boreal import locks
 from boreal.client.control import connect
+from boreal.concurrency import locks
 from boreal.errors import BadUsage, BorealError, ProcessFailed
 from boreal.local import aws, cluster, init_progress, ports
 from boreal.local.cluster import ClusterConfig, where_option
@@ -25,9 +25,9 @@ from boreal.names import ENDPOINTS, connection_string
 from boreal.observability.metrics import served
 from boreal.operations.interrupt import interrupt_on_termination
 from boreal.operations.lifecycle import bring_up, take_down
-from boreal.operations.prepare import UpOptions
 from boreal.operations.regions.membership import is_secondary
 from boreal.operations.rehearsal import Rehearsal, serving_at
+from boreal.operations.up_options import UpOptions
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal_cli import init_scripts
 from boreal_cli.summary import Terminal

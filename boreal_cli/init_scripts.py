@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from boreal import locks
+from boreal.concurrency import locks
 from boreal.engines import MYSQL
 from boreal.errors import BadUsage, ProcessFailed
 from boreal.local import init_progress

@@ -21,7 +21,7 @@ def process_name(config: ClusterConfig, given: str) -> str:
 async def _ask(config: ClusterConfig, given: str) -> str:
     # gRPC takes long to import, and most commands name a process.
     from boreal.client.control import connect, if_reachable
-    from boreal.identifiers import find_instance
+    from boreal.model.identifiers import find_instance
 
     async with connect(config) as control:
         entry = await if_reachable(control.catalog.find(config.name))

@@ -9,11 +9,11 @@ from datetime import UTC, datetime
 from typing import Final, TypeVar
 
 from boreal.client.control import Place, RemoteCluster, connect, of_control_plane
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import RecoveryNeeded, UnknownOutcome, Unreachable
-from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.local import cluster
 from boreal.operations.lifecycle import bring_up
-from boreal.operations.prepare import UpOptions
+from boreal.operations.up_options import UpOptions
 from boreal.rpc.generated.recovery_pb2 import RecoverResponse
 from boreal_cli import aws_recovery
 

@@ -46,7 +46,7 @@ def format_bytes(size_bytes: int) -> str:
     return f"{size_bytes / 1024**power:g} {_PREFIXES[power]}iB ({exact})" if power > 0 else exact
 
 
-class Size(click.ParamType[int]):
+class Size(click.ParamType):  # type: ignore[type-arg]  # generic only in newer click
     """A number of bytes. `unlimited`, where it is allowed, is 0."""
 
     name = "size"

@@ -19,12 +19,13 @@ from boreal.client.control import (
     of_control_plane,
     state_name,
 )
-from boreal.disk_space import refuses_writes
 from boreal.engines import MYSQL, POSTGRES
-from boreal.identifiers import find_instance, identifier_of, zone_of
 from boreal.local import proxy_list
 from boreal.local.cluster import ClusterConfig
 from boreal.local.process_record import ProcessState, ProcessStatus, look
+from boreal.model.disk_space import refuses_writes
+from boreal.model.identifiers import find_instance, identifier_of, zone_of
+from boreal.model.proxy_runtime import ProxySummary
 from boreal.names import (
     CONTROL,
     ENDPOINTS,
@@ -35,7 +36,6 @@ from boreal.names import (
     by_number,
     is_storage_node,
 )
-from boreal.proxy_runtime import ProxySummary
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.types import format_lsn

@@ -5,11 +5,11 @@ from __future__ import annotations
 import textwrap
 from datetime import datetime
 
-from boreal.disk_space import REMEDY
 from boreal.local.command_lines import lacking, listed
+from boreal.model.disk_space import REMEDY
+from boreal.model.regions import describe_role
 from boreal.names import ENGINE_TITLES
 from boreal.operations.printable import printable
-from boreal.regions import describe_role
 from boreal_cli.backups.windows import days
 from boreal_cli.status import Json
 from boreal_cli.table import Cell, Column, Line, line, table

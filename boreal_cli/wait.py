@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 from boreal.client.control import Place, connect, if_reachable
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import ProcessFailed
-from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.local.command_lines import listed
 from boreal.operations.pausing import resumed
 from boreal.operations.regions.membership import is_secondary

@@ -11,7 +11,7 @@ from boreal.client import recovery_target
 from boreal.client.recovery_target import RecoveryTarget
 from boreal.engines import POSTGRES
 from boreal.errors import BadUsage
-from boreal.identifiers import identifier_of
+from boreal.model.identifiers import identifier_of
 from boreal.names import ENGINE_TITLES, FIRST, check_name
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, EngineBuild, InstanceSpec
 from boreal_console.commands import Action, AwsCommand, Command, Field, ManualCommand, boreal

@@ -10,18 +10,18 @@ from typing import Any, Final, TypeVar
 
 from boreal.client.aws import AwsClient
 from boreal.client.control import ControlClient, Place
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import BadUsage, BorealError, UnknownOutcome
-from boreal.identifiers import (
+from boreal.local import cluster
+from boreal.local.cluster import ClusterConfig
+from boreal.local.process_record import ProcessState, look
+from boreal.model.identifiers import (
     chosen_database,
     chosen_identifier,
     chosen_master_user,
     find_instance,
     identifier_of,
 )
-from boreal.load_aware_timeout import stretched_s
-from boreal.local import cluster
-from boreal.local.cluster import ClusterConfig
-from boreal.local.process_record import ProcessState, look
 from boreal.names import FIRST, MASTER_USER
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec, InstanceSpec
 from boreal.rpc.generated.control_pb2 import Event

@@ -9,8 +9,8 @@ from functools import partial
 
 from boreal.client.catalog import is_draining
 from boreal.client.control import state_name
-from boreal.identifiers import identifier_of, zone_of
 from boreal.local.process_record import ProcessState
+from boreal.model.identifiers import identifier_of, zone_of
 from boreal.names import ZONES, by_number
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, InstanceSpec

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from boreal.client.aws import AwsClient
-from boreal.identifiers import identifier_of
+from boreal.model.identifiers import identifier_of
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal_console.nodes import Child, Node, card, node, table
 

@@ -85,11 +85,3 @@ def prefer_packages() -> None:
     sys.meta_path.insert(0, _Finder(is_preferred=True))
     # A worker of multiprocessing inherits the path, but no finder.
     sys.path.insert(0, _PRIVATE_DIRECTORY if os.path.isdir(_PRIVATE_DIRECTORY) else _ROOT)
-
-
-def main() -> None:
-    """Run the `boreal` command."""
-    prefer_packages()
-    from boreal_cli.main import main as command
-
-    command()

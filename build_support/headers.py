@@ -43,7 +43,7 @@ def find(package: Path) -> dict[int, Path]:
 
 
 def _reason(error: Exception) -> str:
-    """Its message without a mirror's password or token. The build cannot import `boreal.conda`."""
+    """Its message without a mirror's password or token. The build cannot import `boreal`."""
     return re.sub(r"(?<=://).+(?=@)|(?<=/t/)[^\s/]+", "****", str(error))
 
 

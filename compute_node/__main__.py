@@ -13,10 +13,10 @@ from typing import Any
 import click
 import uvloop
 
-from boreal.disk_space import default_cache_bytes
 from boreal.engines import POSTGRES
 from boreal.engines.versions import untested
 from boreal.errors import BorealError
+from boreal.model.disk_space import default_cache_bytes
 from boreal.names import ENGINE_TITLES, ENVIRONMENT_PREFIX
 from boreal.observability import logs
 from boreal.observability.metrics import served
@@ -24,7 +24,7 @@ from boreal.rpc.edge import listen, make_server, stop_server
 from boreal.rpc.generated import aws_tunnel_pb2_grpc, compute_pb2_grpc, logins_pb2_grpc
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
-from boreal.takeover import allow_takeover
+from boreal.system.takeover import allow_takeover
 from boreal.types import InstanceName
 from compute_node.agent import Agent
 from compute_node.cluster_power import await_start, await_stop

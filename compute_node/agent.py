@@ -11,21 +11,21 @@ from subprocess import SubprocessError
 
 from prometheus_client import Metric
 
-from boreal.capacity import (
+from boreal.concurrency.tasks import Backoff, TaskGroup, task_group
+from boreal.errors import BadUsage, BorealError, Moved, NotWriter, ProcessFailed
+from boreal.model.capacity import (
     DEFAULT_SCALE_DOWN_S,
     SCALE_DOWN_SETTING,
     CapacityRange,
     parse_scale_down,
 )
-from boreal.errors import BadUsage, BorealError, Moved, NotWriter, ProcessFailed
-from boreal.eviction import eviction_limit_mib
+from boreal.model.eviction import eviction_limit_mib
+from boreal.model.regions import RPO_SETTING, parse_rpo
 from boreal.names import FIRST
 from boreal.observability import logs
 from boreal.quorum import epoch_of
-from boreal.regions import RPO_SETTING, parse_rpo
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc
-from boreal.tasks import Backoff, TaskGroup, task_group
 from boreal.types import VolumeId
 from compute_node.aws_tunnel import AwsTunnelService
 from compute_node.build_switch import BuildSwitch

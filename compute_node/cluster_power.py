@@ -12,8 +12,8 @@ from contextlib import aclosing, suppress
 from typing import Final
 
 from boreal.client.catalog import CatalogClient, is_serving
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import BorealError
-from boreal.load_aware_timeout import stretched_s
 from boreal.names import FIRST
 from boreal.observability import logs
 from boreal.rpc.edge import open_channel

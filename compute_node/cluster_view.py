@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
-from boreal.capacity import DEFAULT_SCALE_DOWN_S, CapacityRange
+from boreal.model.capacity import DEFAULT_SCALE_DOWN_S, CapacityRange
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.types import InstanceName, Lsn, VolumeId
 
@@ -31,7 +31,7 @@ class ClusterView:
     host_names: Sequence[str] = ()
     """The cluster's AWS-style names, which IAM tokens may be signed for."""
     eviction_limit_mib: int = 0
-    """`boreal.eviction.EVICTION_SETTING`."""
+    """`boreal.model.eviction.EVICTION_SETTING`."""
     received_at: float = field(default_factory=time.monotonic)
 
     @property

@@ -10,9 +10,9 @@ from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 
-from boreal.accounts import Account
 from boreal.rpc.generated.control_pb2 import GlobalView
 from boreal.rpc.generated.regions_pb2 import MemberInstance, MemberState
+from boreal.system.accounts import Account
 from compute_node.replica_status import (
     WRITER_SESSION,
     Row,

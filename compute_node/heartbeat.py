@@ -8,13 +8,13 @@ from typing import NoReturn, Protocol
 
 from grpc import aio
 
+from boreal.concurrency.tasks import TaskGroup
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import BadUsage, BorealError
 from boreal.observability import logs
 from boreal.rpc.edge import await_reconnection, failover_keepalive, open_channel
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from boreal.rpc.local_calls import UnaryMethod
-from boreal.tasks import TaskGroup
-from boreal.waiting import until_beat_s
 
 _INTERVAL_S = 0.6
 _IDLE_INTERVAL_S = 1.0

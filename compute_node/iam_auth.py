@@ -14,10 +14,10 @@ from collections.abc import Awaitable, Callable, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 
-from boreal.access_keys import AccessKeys
-from boreal.accounts import Account
 from boreal.errors import BorealError, InvalidToken
 from boreal.observability import logs
+from boreal.security.access_keys import AccessKeys
+from boreal.system.accounts import Account
 from compute_node.config import ComputeConfig
 from compute_node.sockets import listen_for
 
@@ -26,7 +26,7 @@ YES = b"yes"
 _MAX_REQUEST_BYTES = 64 + 4096 + 2
 _MAX_RESPONSE_BYTES = 500
 _TIMEOUT_S = 5.0
-_TOKEN_MODULE = "boreal.iam_token"  # noqa: S105
+_TOKEN_MODULE = "boreal.security.iam_token"  # noqa: S105
 _ISSUED_KEY = re.compile(r"X-Amz-Credential=(A[KS]IA[A-Z2-7]{16})(?:%2[Ff]|/)")
 
 Check = Callable[[str, str], Awaitable[None]]
@@ -56,7 +56,7 @@ def checker(
             # Its import takes 0.2 s, which neither a start nor a commit should wait for.
             if _TOKEN_MODULE not in sys.modules:
                 await asyncio.to_thread(importlib.import_module, _TOKEN_MODULE)
-            from boreal import iam_token
+            from boreal.security import iam_token
 
             addresses = (*config.known_as, *host_names()) if config.known_as else ()
             iam_token.check(token, role, addresses, keys.secret_of, datetime.now(UTC))

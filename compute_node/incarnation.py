@@ -9,8 +9,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum
 
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import Internal
-from boreal.load_aware_timeout import stretched_s
 from boreal.observability import logs
 
 _ANNOUNCE_TIMEOUT_S = 3.0

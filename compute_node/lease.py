@@ -26,7 +26,7 @@ from typing import Protocol
 
 from boreal.quorum import SIX_WAY
 from boreal.quorum.lease import held_until
-from boreal.shared_memory import words_of
+from boreal.system.shared_memory import words_of
 from boreal.types import Lsn
 from compute_node.orders import Orders
 

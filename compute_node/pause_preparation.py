@@ -7,8 +7,8 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Final
 
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import NotNow
-from boreal.load_aware_timeout import stretched_s
 from boreal.rpc.generated.compute_pb2 import Activity, ComputeStatus
 from compute_node.engines import Instance
 

@@ -13,10 +13,10 @@ from datetime import datetime, timedelta
 from pathlib import Path
 from uuid import UUID
 
-from boreal.accounts import Account
-from boreal.loopback import Hosts
+from boreal.model.loopback import Hosts
 from boreal.names import HOST
 from boreal.rpc.generated import compute_pb2, control_pb2
+from boreal.system.accounts import Account
 
 Row = dict[str, str | int | float | bool | None]
 

@@ -17,10 +17,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, Final, NoReturn
 
-from boreal.accounts import Account
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import BadUsage
 from boreal.observability import logs
-from boreal.waiting import until_beat_s
+from boreal.system.accounts import Account
 
 POSTGRESQL, ERROR, SLOW_QUERY, GENERAL = LOG_TYPES = ("postgresql", "error", "slowquery", "general")
 """Aurora's names."""

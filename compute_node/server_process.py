@@ -13,10 +13,10 @@ from typing import Any
 
 import psutil
 
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import ProcessFailed
 from boreal.observability import logs
-from boreal.syscalls import pidfd_open
-from boreal.waiting import until_beat_s
+from boreal.system.syscalls import pidfd_open
 
 _CHECK_S = 1.0
 _FROZEN_CHECKS = 5

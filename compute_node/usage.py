@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 import psutil
 
-from boreal.instance_size import Size, size_or_machine
+from boreal.model.instance_size import Size, size_or_machine
 from compute_node.config import ComputeConfig
 from compute_node.server_process import read_proc
 

@@ -9,15 +9,15 @@ from pathlib import Path
 import click
 import uvloop
 
-from boreal.capacity import CapacityRange
 from boreal.engines.versions import chosen_build, chosen_major
 from boreal.errors import BadUsage, BorealError
-from boreal.files import allow_open_files
+from boreal.model.capacity import CapacityRange
+from boreal.model.regions import DEFAULT_REGION, check_region
 from boreal.names import ENGINE_TITLES, ENVIRONMENT_PREFIX
 from boreal.observability import logs
-from boreal.regions import DEFAULT_REGION, check_region
 from boreal.rpc.options import identity_options, take_identity
-from boreal.takeover import allow_takeover
+from boreal.system.files import allow_open_files
+from boreal.system.takeover import allow_takeover
 from control_plane.fleet.replacement import REPLACE_AFTER_S
 from control_plane.ha.etcd import STATE_HELP, EtcdAddress
 from control_plane.ha.state_export import export_state

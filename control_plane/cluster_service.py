@@ -11,6 +11,8 @@ from contextlib import asynccontextmanager, suppress
 from typing import NoReturn
 
 from boreal import __version__
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout, stretched_s
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import (
     BadUsage,
     BorealError,
@@ -20,16 +22,14 @@ from boreal.errors import (
     Refused,
     UnknownOutcome,
 )
-from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
+from boreal.model.settings_store import SettingsStore
 from boreal.names import DEFAULT_TIER
 from boreal.observability import logs
 from boreal.quorum import SIX_WAY
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc, control_pb2
 from boreal.rpc.generated.catalog_pb2 import Origin
-from boreal.settings_store import SettingsStore
 from boreal.types import InstanceName, Lsn, VolumeId, format_lsn, record_end_before
-from boreal.waiting import until_beat_s
 from control_plane import wire
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.coordinator import Coordinator

@@ -7,8 +7,8 @@ from contextlib import suppress
 from operator import is_
 
 from boreal.client.history import SHORTENED, is_shortened
-from boreal.disk_space import REMEDY, refuses_writes
 from boreal.errors import DiskFull
+from boreal.model.disk_space import REMEDY, refuses_writes
 from boreal.rpc.generated import control_pb2
 from boreal.types import InstanceName, Lsn
 from control_plane import wire

@@ -16,10 +16,10 @@ from typing import Final, NoReturn
 from grpc import aio
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import BorealError
 from boreal.observability import logs
 from boreal.rpc.edge import calling, listen, open_channel
-from boreal.waiting import until_beat_s
 
 _INTERVAL_S: Final = 0.5
 _PROMPT_S: Final = 0.25

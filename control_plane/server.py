@@ -16,11 +16,13 @@ from pathlib import Path
 from grpc import aio
 from prometheus_client import Metric
 
-from boreal.capacity import CapacityRange
+from boreal.concurrency.tasks import TaskGroup
 from boreal.engines import POSTGRES
 from boreal.engines.versions import ask_for_build
 from boreal.errors import CorruptData, RecoveryNeeded
-from boreal.files import make_directory
+from boreal.model.capacity import CapacityRange
+from boreal.model.settings_store import FILE as SETTINGS
+from boreal.model.settings_store import SettingsStore
 from boreal.names import CONTROL, FIRST, REPLICATOR
 from boreal.observability import logs
 from boreal.observability.metrics import served
@@ -35,9 +37,7 @@ from boreal.rpc.generated import (
 )
 from boreal.rpc.health import add_health
 from boreal.rpc.identity import Identity
-from boreal.settings_store import FILE as SETTINGS
-from boreal.settings_store import SettingsStore
-from boreal.tasks import TaskGroup
+from boreal.system.files import make_directory
 from boreal.types import VolumeId
 from control_plane.catalog.capacity import with_option
 from control_plane.catalog.service import CatalogService

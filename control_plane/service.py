@@ -13,8 +13,8 @@ from boreal.client.blue_green import replicating_id
 from boreal.client.upgrades import is_major
 from boreal.engines import POSTGRES, lookup
 from boreal.errors import BadUsage
-from boreal.host_names import HostNames
-from boreal.identifiers import identifier_of, with_identifiers
+from boreal.model.host_names import HostNames
+from boreal.model.identifiers import identifier_of, with_identifiers
 from boreal.names import FIRST
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, DeleteEntryRequest, Origin

@@ -7,10 +7,10 @@ from collections.abc import Mapping, Sequence
 
 from boreal.engines import lookup
 from boreal.errors import BadUsage, BorealError, Refused
+from boreal.model.settings_store import SettingsStore
 from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc, control_pb2
-from boreal.settings_store import SettingsStore
 
 _ANSWER_S = 20.0
 _LISTING_S = 5.0

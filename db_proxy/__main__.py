@@ -21,11 +21,11 @@ from typing import Final, NoReturn
 
 import uvloop
 
-from boreal.files import allow_open_files
+from boreal.concurrency.tasks import Tasks, task_group
 from boreal.observability import logs
 from boreal.rpc import delimited
 from boreal.rpc.generated.proxy_pb2 import FromProxy, TokenAnswer, TokenQuestion, ToProxy
-from boreal.tasks import Tasks, task_group
+from boreal.system.files import allow_open_files
 from db_proxy.proxy import Proxy
 
 _REPORT_S: Final = 1.0

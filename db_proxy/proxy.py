@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, NamedTuple, NoReturn
 
+from boreal.concurrency.tasks import TaskGroup
 from boreal.engines import MYSQL, POSTGRES
 from boreal.observability import logs
 from boreal.rpc.generated.proxy_pb2 import (
@@ -21,7 +22,6 @@ from boreal.rpc.generated.proxy_pb2 import (
     ProxyReport,
     ProxyTarget,
 )
-from boreal.tasks import TaskGroup
 from db_proxy.certificates import Certificates
 from db_proxy.connection import Destination, Key, RawSocket, Server
 from db_proxy.credentials import Ask, Credentials

@@ -15,7 +15,7 @@ random_file() {
 test -d "$secrets" || mkdir -m 0700 "$secrets"
 random_file master-password 16
 random_file master.key 32
-# The server names are the endpoints' addresses (boreal/loopback.py) and names (boreal/host_names.py).
+# The server names are the endpoints' addresses (boreal/model/loopback.py) and names (boreal/model/host_names.py).
 domain=boreal.${BOREAL_REGION:-us-west-2}.rds.amazonaws.com
 "$boreal" certificates "$secrets/tls" "${@/#/--name=}" --name=boreal \
   --server-name=127.0.16.{{1..16},{127..133}} --server-name=127.0.17.{1..4} --server-name=aws \

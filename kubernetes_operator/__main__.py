@@ -11,13 +11,13 @@ import click
 
 from boreal.client.control import RemoteCluster, connect
 from boreal.client.durations import Duration
+from boreal.client.kubernetes_api import Namespace
+from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import BorealError
-from boreal.kubernetes_api import Namespace
 from boreal.names import ENVIRONMENT_PREFIX
 from boreal.observability import logs
 from boreal.observability.metrics import served
 from boreal.rpc.options import identity_options, take_identity
-from boreal.tasks import TaskGroup
 from kubernetes_operator.lost_nodes import replace_lost_pods
 from kubernetes_operator.reconciler import Reconciler
 

@@ -13,8 +13,7 @@ from collections.abc import Collection, Mapping
 from datetime import UTC, datetime
 from typing import Final, NoReturn
 
-from boreal.errors import BorealError
-from boreal.kubernetes_api import (
+from boreal.client.kubernetes_api import (
     COMPONENT_LABEL,
     NAME_LABEL,
     Namespace,
@@ -23,6 +22,7 @@ from boreal.kubernetes_api import (
     is_ready,
     label,
 )
+from boreal.errors import BorealError
 from boreal.observability import logs
 
 _POLL_S: Final = 10.0

@@ -13,8 +13,8 @@ from typing import Final, NoReturn
 
 from boreal.client.capacity import scales_to_zero
 from boreal.client.control import ControlClient
+from boreal.client.kubernetes_api import API_VERSIONS, GROUP, Namespace, Object
 from boreal.errors import BadUsage, BorealError, NotNow
-from boreal.kubernetes_api import API_VERSIONS, GROUP, Namespace, Object
 from boreal.names import FIRST
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec

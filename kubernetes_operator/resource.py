@@ -11,13 +11,9 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Final
 
-from boreal.capacity import CapacityRange
 from boreal.client.backups import restore_spec
 from boreal.client.capacity import PAUSE_AFTER_S, add_instance, set_range
-from boreal.client.recovery_target import RecoveryTarget, parse
-from boreal.engines.versions import ask_for_build, chosen_major
-from boreal.errors import BadUsage
-from boreal.kubernetes_api import (
+from boreal.client.kubernetes_api import (
     ATTRIBUTE,
     FIELD_MANAGER,
     GROUP,
@@ -26,6 +22,10 @@ from boreal.kubernetes_api import (
     label,
     ordinal,
 )
+from boreal.client.recovery_target import RecoveryTarget, parse
+from boreal.engines.versions import ask_for_build, chosen_major
+from boreal.errors import BadUsage
+from boreal.model.capacity import CapacityRange
 from boreal.names import FIRST, check_name
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
 from boreal.rpc.generated.replicator_pb2 import ArchiveAccess, Backup, BackupListing

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 from boreal.client.capacity import range_of
-from boreal.kubernetes_api import CLUSTER_LABEL, COMPONENT_LABEL, Object
+from boreal.client.kubernetes_api import CLUSTER_LABEL, COMPONENT_LABEL, Object
 from boreal.rpc.generated.catalog_pb2 import BackupState, CatalogEntry, ClusterSpec, RestoreState
 from kubernetes_operator.resource import staying_instances
 

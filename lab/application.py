@@ -15,8 +15,8 @@ from typing import IO
 
 from prometheus_client.parser import text_string_to_metric_families
 
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BadUsage, ProcessFailed
-from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.local.ports import free_ports
 from boreal.names import HOST
 from boreal_launcher import AS_MODULE

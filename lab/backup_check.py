@@ -7,9 +7,9 @@ from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import BorealError, ProcessFailed
 from boreal.names import FIRST
-from boreal.waiting import wait_until
 from lab.checkers.expectation import Findings
 from lab.command import boreal
 from lab.experiment import BACKUP_RESTORES

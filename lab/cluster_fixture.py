@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
-from boreal import locks
+from boreal.concurrency import locks
 from boreal.engines import POSTGRES, lookup
 from boreal.errors import BadUsage
 from boreal.local import cluster
@@ -22,7 +22,7 @@ from boreal.local.ports import free_ports
 from boreal.local.processes import LocalProcesses
 from boreal.names import CONTROL, INSTANCE_NAMES
 from boreal.operations.lifecycle import bring_up, take_down
-from boreal.operations.prepare import UpOptions
+from boreal.operations.up_options import UpOptions
 from boreal_launcher import AS_MODULE
 from lab import runner
 from lab.backup_check import archive_of

@@ -11,15 +11,15 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
-from boreal.capacity import (
+from boreal.errors import BadUsage
+from boreal.model.capacity import (
     DEFAULT_SCALE_DOWN_S,
     SCALE_DOWN_SETTING,
     CapacityRange,
     parse_scale_down,
 )
-from boreal.errors import BadUsage
+from boreal.model.regions import RPO_SETTING, parse_rpo
 from boreal.names import ENGINE_TITLES
-from boreal.regions import RPO_SETTING, parse_rpo
 from boreal_cli.size import parse_bytes
 from lab.application_spec import ApplicationSpec, parse_application
 from lab.checkers import Expectation, errors_end, recovery_point, scaling

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from boreal.errors import BadUsage
-from boreal.regions import DEFAULT_REGION, MAX_SECONDARIES, check_region
+from boreal.model.regions import DEFAULT_REGION, MAX_SECONDARIES, check_region
 from lab.document import Value
 
 PRIMARY, SECONDARY = "primary", "secondary"

@@ -12,8 +12,8 @@ from dataclasses import replace
 from datetime import datetime
 from typing import TypeVar
 
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BadUsage, BorealError, ProcessFailed
-from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.names import ENGINE_TITLES
 from lab import recovery_watch, verdicts
 from lab.application import Application, started

@@ -1,5 +1,8 @@
-"""Make boreal/rpc/generated/*_pb2* from proto/*.proto; with --check, fail if they are out of
-date."""
+"""Generates boreal/rpc/generated/*_pb2* from proto/*.proto; --check fails if they are out of date.
+
+Stubs refuse a protobuf or grpcio that is older than their generator. The generator is therefore as
+old as the lower bounds in pyproject.toml, and uv runs it in an environment of its own.
+"""
 
 from __future__ import annotations
 
@@ -12,6 +15,8 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 STUBS = ROOT / "boreal" / "rpc" / "generated"
+GENERATOR = "grpcio-tools==1.71.0"
+"""It has protobuf 5.29, and no wheel for Python 3.14."""
 
 
 def generate(into: Path) -> None:
@@ -22,9 +27,8 @@ def generate(into: Path) -> None:
     outputs += [f"--{kind}_out=quiet:{into}" for kind in ("mypy", "mypy_grpc")]
     subprocess.run(
         [
-            sys.executable,
-            "-m",
-            "grpc_tools.protoc",
+            *(ROOT / "build_support" / "uv.sh", plugins, "tool", "run", "--python=>=3.11,<3.14"),
+            *(f"--from={GENERATOR}", "python", "-m", "grpc_tools.protoc"),
             f"-Iboreal/rpc/generated={ROOT / 'proto'}",
             *outputs,
             *sources,

@@ -12,10 +12,8 @@ from pathlib import Path
 import click
 import uvloop
 
-from boreal import libraries
+from boreal.concurrency.tasks import TaskGroup, first_of
 from boreal.errors import BadUsage, BorealError
-from boreal.files import allow_open_files
-from boreal.key_options import key_options, keys_of
 from boreal.names import ENVIRONMENT_PREFIX
 from boreal.observability import logs
 from boreal.observability.metrics import served
@@ -23,8 +21,10 @@ from boreal.rpc.edge import listen, make_server, stop_server
 from boreal.rpc.generated import storage_pb2_grpc
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
-from boreal.takeover import allow_takeover
-from boreal.tasks import TaskGroup, first_of
+from boreal.security.key_options import key_options, keys_of
+from boreal.system import libraries
+from boreal.system.files import allow_open_files
+from boreal.system.takeover import allow_takeover
 from boreal.types import NodeName
 from storage_node.backpressure import Backpressure
 from storage_node.config import (

@@ -7,8 +7,8 @@ import re
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from boreal.encryption import NO_CIPHER, Keys, VolumeCipher
 from boreal.errors import MalformedRequest
+from boreal.security.encryption import NO_CIPHER, Keys, VolumeCipher
 from boreal.types import NodeName, VolumeId
 from storage_node import key_file
 from storage_node.backpressure import Backpressure

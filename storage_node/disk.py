@@ -19,7 +19,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from boreal.errors import BadUsage, DiskFull
-from boreal.files import make_directory
+from boreal.system.files import make_directory
 
 _NO_SPACE = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
 _DIRECT_ALIGNMENT_BYTES = 4096

@@ -1,4 +1,4 @@
-"""The server side of framed streams (boreal.frames), shared by Append and GetPages."""
+"""The server side of framed streams (boreal.rpc.frames), shared by Append and GetPages."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from typing import Any, Generic, TypeVar, cast
 from google.protobuf.message import DecodeError
 
 from boreal.errors import BadUsage, BorealError, MalformedRequest
-from boreal.frames import MAX_FRAME_BYTES, FrameReader
 from boreal.observability import logs
 from boreal.rpc import framed_streams
+from boreal.rpc.frames import MAX_FRAME_BYTES, FrameReader
 
 MAX_CONNECTIONS = 256
 

@@ -1,4 +1,7 @@
-"""A volume's key file: its data key on this node, wrapped by the master key (boreal.encryption)."""
+"""A volume's key file: its data key on this node, wrapped by the master key.
+
+`boreal.security.encryption` describes the keys.
+"""
 
 from __future__ import annotations
 
@@ -7,8 +10,8 @@ import os
 from pathlib import Path
 from typing import Final
 
-from boreal.encryption import KEY_BYTES, NO_CIPHER, Keys, VolumeCipher
 from boreal.errors import CorruptData, VolumeLocked
+from boreal.security.encryption import KEY_BYTES, NO_CIPHER, Keys, VolumeCipher
 from storage_node.disk import write_durably
 
 _FORMAT: Final = 1

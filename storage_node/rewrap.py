@@ -10,10 +10,10 @@ from pathlib import Path
 
 import click
 
-from boreal.encryption import Keys
 from boreal.errors import BorealError
-from boreal.key_options import key_options, keys_of
 from boreal.observability import logs
+from boreal.security.encryption import Keys
+from boreal.security.key_options import key_options, keys_of
 from storage_node import key_file
 from storage_node.config import VolumeLayout
 from storage_node.disk import only_process_of

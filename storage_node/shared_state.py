@@ -1,7 +1,7 @@
 """A volume's shared state: a small file that the log process and the page process both map.
 
 The log process publishes the extent of the WAL, the page process that of the index. Each field is
-one aligned 8-byte word with a single writer (`boreal.shared_memory`).
+one aligned 8-byte word with a single writer (`boreal.system.shared_memory`).
 Two fields are not read atomically: `vdl` may be ahead of an `scl` read before it.
 
 Nothing in the file is durable: after a crash each process rewrites its fields.
@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Self
 
 from boreal.errors import CorruptData
-from boreal.shared_memory import words_of
+from boreal.system.shared_memory import words_of
 from boreal.types import Epoch, Lsn
 
 _MAGIC = int.from_bytes(b"BOREALS1", "little")

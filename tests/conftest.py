@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import pytest
 from hypothesis import HealthCheck, settings
 
-from boreal import locales
+from boreal.engines import locales
 from boreal.local.ports import PORTS_VARIABLE
 
 pytest_plugins = ["tests.support.fixture_time", "tests.support.incidents", "tests.support.shuffle"]

@@ -17,6 +17,7 @@ import click
 import uvloop
 
 from boreal.client.catalog import CatalogClient
+from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import BorealError
 from boreal.names import ENVIRONMENT_PREFIX, WAREHOUSE
 from boreal.observability import logs
@@ -26,7 +27,6 @@ from boreal.rpc.generated.warehouse_pb2_grpc import add_IntegrationsServicer_to_
 from boreal.rpc.generated.warehouse_query_pb2_grpc import add_QueriesServicer_to_server
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
-from boreal.tasks import TaskGroup
 from warehouse.connectors import EngineConnectors
 from warehouse.data_dir import owned
 from warehouse.query.limits import Limits, limit_options

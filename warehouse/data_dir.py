@@ -15,9 +15,9 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
-from boreal import locks
+from boreal.concurrency import locks
 from boreal.errors import BadUsage, CorruptData, NewerFormat
-from boreal.files import write_atomic
+from boreal.system.files import write_atomic
 
 FORMAT: Final = 1
 """It also covers the state that replication stores in the targets."""

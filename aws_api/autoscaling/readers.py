@@ -10,8 +10,8 @@ from aws_api.rds.attributes import Transition, fields_of, set_fields
 from aws_api.rds.context import RdsContext
 from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Instance
 from boreal.client.catalog import is_serving
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import BorealError
-from boreal.load_aware_timeout import stretched_s
 from boreal.names import LAST_TIER
 from boreal.rpc.edge import calling
 from boreal.rpc.generated import metrics_pb2_grpc

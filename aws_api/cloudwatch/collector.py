@@ -20,13 +20,13 @@ from aws_api.rds import restore_windows
 from aws_api.rds.context import RdsContext
 from aws_api.rds.resources import Cluster, Instance
 from aws_api.wire.errors import AwsError
+from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import NotNow
 from boreal.observability import logs
 from boreal.rpc.generated import metrics_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import ClusterState
 from boreal.rpc.generated.metrics_pb2 import MetricsReading, ReadMetricsRequest
-from boreal.tasks import TaskGroup
-from boreal.wall_clock import SettledClock
+from boreal.system.wall_clock import SettledClock
 
 PERIOD_S: Final = 10
 _ANSWER_S: Final = 10.0

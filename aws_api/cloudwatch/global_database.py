@@ -14,7 +14,7 @@ from aws_api.rds.context import RdsContext
 from aws_api.rds.resources import Cluster
 from boreal.engines import MYSQL, POSTGRES
 from boreal.errors import BorealError
-from boreal.regions import SAME_REGION
+from boreal.model.regions import SAME_REGION
 from boreal.rpc.generated.regions_pb2 import MemberState
 
 _WRITE_IO_BYTES: Final = 4096

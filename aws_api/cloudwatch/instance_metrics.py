@@ -14,7 +14,7 @@ from aws_api.cloudwatch import os_counters
 from aws_api.cloudwatch.model import RDS, Rollup, Sample, StatisticSet
 from aws_api.rds.resources import SERVERLESS, Cluster, Instance
 from aws_api.rds.restore_windows import Window
-from boreal.capacity import ACU_CPUS, ACU_MIB, MAX_ACU, STEP_ACU
+from boreal.model.capacity import ACU_CPUS, ACU_MIB, MAX_ACU, STEP_ACU
 from boreal.rpc.generated.metrics_pb2 import MetricsReading
 
 _SHORTEST_S: Final = 0.5

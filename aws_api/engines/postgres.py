@@ -21,7 +21,6 @@ from aws_api.engines.interface import (
     Parameter,
     WrongPassword,
 )
-from boreal.capacity import DEFAULT_SCALE_DOWN_S, MAX_SCALE_DOWN_S, SCALE_DOWN_SETTING
 from boreal.engines import POSTGRES, majors
 from boreal.engines.postgres import settings
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
@@ -30,9 +29,10 @@ from boreal.engines.postgres.installation import BUNDLED
 from boreal.engines.postgres.trial_start import Setting
 from boreal.engines.versions import release_of
 from boreal.errors import BadUsage, Failed
-from boreal.eviction import EVICTION_SETTING, MAX_EVICTION_MIB
+from boreal.model.capacity import DEFAULT_SCALE_DOWN_S, MAX_SCALE_DOWN_S, SCALE_DOWN_SETTING
+from boreal.model.eviction import EVICTION_SETTING, MAX_EVICTION_MIB
+from boreal.model.regions import MAX_RPO_S, RPO_SETTING
 from boreal.names import DATABASE, MASTER_USER
-from boreal.regions import MAX_RPO_S, RPO_SETTING
 
 _Session = psycopg.AsyncConnection[tuple[object, ...]]
 

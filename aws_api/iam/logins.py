@@ -15,11 +15,11 @@ from aws_api.iam import principals
 from aws_api.iam.principals import Principal
 from aws_api.rds.context import RdsContext
 from aws_api.rds.resources import Cluster, Instance
-from boreal import iam_token
 from boreal.errors import InvalidToken
 from boreal.names import HOST
 from boreal.rpc.generated.logins_pb2 import LoginAttempt, LoginDecision, StreamLoginsRequest
 from boreal.rpc.generated.logins_pb2_grpc import LoginsStub
+from boreal.security import iam_token
 
 _DECIDE_S: Final = 5.0
 

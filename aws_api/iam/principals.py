@@ -16,7 +16,7 @@ from aws_api.names import ACCOUNT
 from aws_api.wire.errors import AwsError
 from aws_api.wire.signature import Caller
 from boreal.errors import Refused
-from boreal.sigv4 import EXPIRED_TOKEN, SignatureError
+from boreal.security.sigv4 import EXPIRED_TOKEN, SignatureError
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -13,7 +13,7 @@ from aws_api.insights.samples import Sample, Source
 from aws_api.sqlite_file import SqliteFile
 from boreal.errors import NotNow
 from boreal.observability import logs
-from boreal.wall_clock import SettledClock
+from boreal.system.wall_clock import SettledClock
 
 BOUND_BYTES: Final = 192 << 20
 FLUSH_S: Final = 15

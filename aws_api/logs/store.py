@@ -11,7 +11,7 @@ from typing import Final, NoReturn, TypeVar
 
 from aws_api.logs.tables import FORMAT, SCHEMA, Event, Tables
 from aws_api.sqlite_file import SqliteFile
-from boreal.wall_clock import SettledClock
+from boreal.system.wall_clock import SettledClock
 
 _T = TypeVar("_T")
 

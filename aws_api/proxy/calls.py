@@ -14,7 +14,7 @@ from aws_api.rds.context import Handler, Parameters, RdsContext, Result
 from aws_api.rds.describe import VPC, at
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
-from boreal.proxy_addresses import PORT_TAG
+from boreal.model.proxy_addresses import PORT_TAG
 
 MAX_PROXIES: Final = 20
 MAX_ENDPOINTS: Final = 20

@@ -7,7 +7,7 @@ import subprocess
 from collections.abc import Sequence
 from typing import Final
 
-from boreal.proxy_runtime import ProxySummary
+from boreal.model.proxy_runtime import ProxySummary
 from boreal_launcher import AS_MODULE
 
 _STOP_S: Final = 3.0

@@ -14,9 +14,9 @@ from aws_api.secrets import store
 from aws_api.wire.errors import AwsError
 from boreal.engines import POSTGRES
 from boreal.errors import Refused
-from boreal.identifiers import find_instance, identifier_of
+from boreal.model.identifiers import find_instance, identifier_of
+from boreal.model.proxy_runtime import ProxySummary
 from boreal.names import DATABASE
-from boreal.proxy_runtime import ProxySummary
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.proxy_pb2 import ProxyConfig, ProxyListener, ProxyLogin, ProxyTarget
 

@@ -14,7 +14,7 @@ from aws_api.rds.resources import Cluster
 from aws_api.records import Records
 from aws_api.wire.errors import AwsError
 from boreal.engines import MYSQL, POSTGRES
-from boreal.proxy_addresses import ProxyAddress
+from boreal.model.proxy_addresses import ProxyAddress
 
 DEFAULT: Final = "default"
 """The name of a proxy's first endpoint, and of its only target group."""

@@ -7,9 +7,10 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, NoReturn
 
+from boreal.concurrency.tasks import cause_of
 from boreal.errors import BorealError
+from boreal.model.proxy_runtime import ProxyRuntime
 from boreal.observability import logs
-from boreal.proxy_runtime import ProxyRuntime
 from boreal.rpc import delimited
 from boreal.rpc.generated.proxy_pb2 import (
     FromProxy,
@@ -19,7 +20,6 @@ from boreal.rpc.generated.proxy_pb2 import (
     TokenQuestion,
     ToProxy,
 )
-from boreal.tasks import cause_of
 
 _RESTART_S: Final = 0.5
 

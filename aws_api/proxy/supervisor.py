@@ -27,13 +27,13 @@ from aws_api.rds.context import RdsContext
 from aws_api.wire.errors import AwsError
 from aws_api.wire.server import Handler
 from aws_api.wire.signature import Caller
+from boreal.concurrency.tasks import Signal
 from boreal.errors import BorealError
+from boreal.model.proxy_runtime import ProxyRuntime, ProxySummary
 from boreal.names import HOST
 from boreal.observability import logs
 from boreal.observability.metrics import served
-from boreal.proxy_runtime import ProxyRuntime, ProxySummary
 from boreal.rpc.generated.proxy_pb2 import ProxyEvent, ProxyReport, TokenAnswer, TokenQuestion
-from boreal.tasks import Signal
 
 _POLL_S: Final = 1.0
 """For changes without a call to this service: a scheduled rotation, IAM in a linked fleet."""

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import astuple, dataclass, field, replace
 from typing import Any, overload
 
-from boreal.identifiers import AWS_ATTRIBUTE
+from boreal.model.identifiers import AWS_ATTRIBUTE
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, CustomEndpoint, InstanceSpec
 from boreal.rpc.generated.regions_pb2 import GlobalCluster
 

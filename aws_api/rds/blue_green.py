@@ -32,7 +32,7 @@ from boreal.client.blue_green import (
     writer_first,
 )
 from boreal.errors import BadUsage, NotNow
-from boreal.identifiers import AWS_ATTRIBUTE
+from boreal.model.identifiers import AWS_ATTRIBUTE
 from boreal.rpc.generated.catalog_pb2 import BlueGreen, BlueGreenChange, ClusterSpec
 
 ID: Final = "BlueGreenDeploymentIdentifier"

@@ -21,7 +21,7 @@ from boreal.client.capacity import PAUSE_AFTER_S
 from boreal.engines import POSTGRES
 from boreal.errors import BorealError
 from boreal.observability import logs
-from boreal.wall_clock import SettledClock
+from boreal.system.wall_clock import SettledClock
 
 MAX_BRANCHES: Final = 50
 _NAME: Final = "BranchName"

@@ -26,12 +26,12 @@ from aws_api.regions.peers import Peers
 from aws_api.wire.errors import AwsError
 from boreal.client.control import ControlClient
 from boreal.client.upgrades import BUSY
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import BadUsage, BorealError, UnknownOutcome, Unreachable
-from boreal.load_aware_timeout import stretched_s
+from boreal.model.proxy_addresses import ProxyNetwork, PublishedPorts
+from boreal.model.proxy_runtime import ProxyRuntime
 from boreal.names import FIRST, MASTER_USER
 from boreal.observability import logs
-from boreal.proxy_addresses import ProxyNetwork, PublishedPorts
-from boreal.proxy_runtime import ProxyRuntime
 from boreal.rpc.generated.catalog_pb2 import (
     CatalogEntry,
     CatalogListing,

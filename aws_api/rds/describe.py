@@ -15,9 +15,9 @@ from aws_api.rds.global_database.lookup import member_fields
 from aws_api.rds.options import AUTO_UPGRADE, CLUSTER_GROUP, STANDALONE, WINDOW
 from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Database, Instance, Snapshot
 from aws_api.rds.validation import CERTIFICATES
-from boreal import locales
+from boreal.engines import locales
 from boreal.errors import BorealError
-from boreal.identifiers import zone_of
+from boreal.model.identifiers import zone_of
 from boreal.names import ZONE_NAMES
 from boreal.rpc.generated.catalog_pb2 import Upgrade
 

@@ -25,7 +25,7 @@ from aws_api.rds.resources import AVAILABLE, DELETING, SERVERLESS, STOPPED, Clus
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError
-from boreal.instance_class import size_of_class, size_of_rds_class
+from boreal.model.instance_class import size_of_class, size_of_rds_class
 from boreal.names import DEFAULT_TIER, FIRST, LAST_TIER, MAX_INSTANCES
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import InstanceSpec

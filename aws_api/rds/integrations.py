@@ -17,9 +17,9 @@ from aws_api.redshift import resource_policy
 from aws_api.redshift.model import Namespace, namespace_arn, with_arn
 from aws_api.tags import listed
 from aws_api.wire.errors import AwsError
-from boreal import data_filter
+from boreal.archive.iceberg_url import FORMS, check_iceberg_url, is_iceberg_url
 from boreal.errors import BadUsage, BorealError
-from boreal.iceberg_url import FORMS, check_iceberg_url, is_iceberg_url
+from boreal.model import data_filter
 from boreal.names import (
     ALLOW_UNENCRYPTED_TAG,
     DATABASE,

@@ -37,7 +37,7 @@ from aws_api.rds.resources import DELETING, SERVERLESS, key_of, scaling_of
 from aws_api.records import Backtrack, Private, Record, Secret
 from boreal.client.capacity import instance_size
 from boreal.errors import BadUsage, NotNow
-from boreal.maintenance import DEFAULT_WINDOW
+from boreal.model.maintenance import DEFAULT_WINDOW
 from boreal.names import FIRST
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import (

@@ -12,8 +12,8 @@ from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.maintenance import newer_builds
 from aws_api.rds.roles import FEATURES
 from aws_api.rds.validation import MAXIMUM, MINIMUM
-from boreal.capacity import MAX_ACU
 from boreal.engines import POSTGRES
+from boreal.model.capacity import MAX_ACU
 
 _CLASSES: Final = ("db.serverless", "db.t4g.medium", "db.r6g.large", "db.r7g.large")
 _RDS_CLASSES: Final = ("db.t4g.micro", "db.t4g.medium", "db.m6g.large", "db.r6g.large")

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from aws_api.rds import monitoring, storage_types, validation
 from aws_api.wire.errors import AwsError
-from boreal.maintenance import DEFAULT_WINDOW
+from boreal.model.maintenance import DEFAULT_WINDOW
 
 SCALING: Final = "ServerlessV2ScalingConfiguration"
 WINDOW: Final = "PreferredMaintenanceWindow"

@@ -28,8 +28,7 @@ from aws_api.rds.refusals import require_monitoring_role, require_runtime
 from aws_api.rds.resources import Cluster, Database, key_of
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
-from boreal import locales
-from boreal.engines import POSTGRES
+from boreal.engines import POSTGRES, locales
 from boreal.errors import BadUsage
 from boreal.names import FIRST
 from boreal.observability import logs

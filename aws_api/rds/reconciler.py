@@ -25,7 +25,7 @@ from aws_api.wire.errors import AwsError
 from boreal.errors import BadUsage, BorealError
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, ClusterState
-from boreal.wall_clock import SettledClock
+from boreal.system.wall_clock import SettledClock
 
 _BACKTRACK_WINDOW: Final = "BacktrackWindow"
 _RETRY_S: Final = 1.0

@@ -12,10 +12,10 @@ from aws_api.rds.attributes import Transition, fields_of, options_of
 from aws_api.rds.monitoring import Monitoring, effective
 from aws_api.rds.options import SCALING
 from aws_api.rds.validation import MAXIMUM, MINIMUM, PAUSE
-from boreal.capacity import MAX_ACU
 from boreal.client.capacity import PAUSE_AFTER_S
-from boreal.instance_class import covering_class, size_of_rds_class
-from boreal.instance_size import Size
+from boreal.model.capacity import MAX_ACU
+from boreal.model.instance_class import covering_class, size_of_rds_class
+from boreal.model.instance_size import Size
 from boreal.names import FIRST
 from boreal.rpc.generated.catalog_pb2 import (
     ClusterSpec,

@@ -16,7 +16,7 @@ from aws_api.wire.errors import AwsError
 from boreal.client.recovery_target import RecoveryTarget
 from boreal.engines.versions import ask_for_build
 from boreal.errors import BadUsage
-from boreal.former_majors import major_at
+from boreal.model.former_majors import major_at
 from boreal.rpc.generated.catalog_pb2 import ArchiveOrigin, Origin
 
 _INVALID: Final = "InvalidRestoreFault"

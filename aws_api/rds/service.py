@@ -36,7 +36,7 @@ from aws_api.rds.standalone import snapshots as db_snapshots
 from aws_api.wire.errors import AwsError
 from aws_api.wire.signature import Caller
 from boreal.errors import BorealError, NotNow, RecoveryNeeded, UnknownOutcome, Unreachable
-from boreal.quotas import CLUSTERS, SNAPSHOTS
+from boreal.model.quotas import CLUSTERS, SNAPSHOTS
 
 HANDLERS: Final[Mapping[str, Handler]] = {
     "CreateDBCluster": clusters.create,

@@ -12,7 +12,7 @@ from aws_api.rds.options import SCALING
 from aws_api.rds.resources import SERVERLESS, class_of, scaling_of
 from aws_api.rds.validation import MAXIMUM, MINIMUM, PAUSE
 from boreal.client.capacity import PAUSE_AFTER_S
-from boreal.instance_class import size_of_rds_class
+from boreal.model.instance_class import size_of_rds_class
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSize, InstanceSpec
 
 

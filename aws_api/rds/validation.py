@@ -9,9 +9,9 @@ from typing import Any, Final
 from aws_api import names
 from aws_api.rds import storage_types
 from aws_api.wire.errors import AwsError
-from boreal.capacity import MAX_ACU, STEP_ACU, CapacityRange
 from boreal.errors import BadUsage
-from boreal.maintenance import Window
+from boreal.model.capacity import MAX_ACU, STEP_ACU, CapacityRange
+from boreal.model.maintenance import Window
 from boreal.names import MAX_BACKTRACK_WINDOW_S
 
 _RANGES: Final[Mapping[str, tuple[int, int]]] = {

@@ -9,15 +9,15 @@ from typing import Final
 
 from grpc import ChannelConnectivity, aio
 
+from boreal.concurrency.load_aware_timeout import stretched_s
+from boreal.concurrency.threads import in_thread
 from boreal.errors import Unreachable
-from boreal.load_aware_timeout import stretched_s
 from boreal.names import WAREHOUSE
 from boreal.rpc.edge import calling
 from boreal.rpc.generated.warehouse_pb2 import IntegrationStatus, ListIntegrationsRequest
 from boreal.rpc.generated.warehouse_pb2_grpc import IntegrationsStub
 from boreal.rpc.generated.warehouse_query_pb2 import DropNamespaceRequest
 from boreal.rpc.generated.warehouse_query_pb2_grpc import QueriesStub
-from boreal.threads import in_thread
 
 _CONNECT_S: Final = 2.0
 _STATUS_S: Final = 3.0

@@ -7,9 +7,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from boreal.access_keys import AccessKeys
 from boreal.errors import BadUsage
 from boreal.local import aws
+from boreal.security.access_keys import AccessKeys
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

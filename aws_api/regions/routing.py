@@ -17,7 +17,7 @@ from aws_api.wire.errors import AwsError
 from aws_api.wire.message import Request, Response
 from aws_api.wire.server import UnsignedHandler
 from aws_api.wire.signature import Caller
-from boreal.load_aware_timeout import stretched_s
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.local import aws
 
 _GLOBAL_SERVICES: Final = frozenset({"iam", "sts"})

@@ -19,9 +19,9 @@ from aws_api.sns import delivery_policy, endpoints, messages, queues, signing, s
 from aws_api.sns.messages import Message
 from aws_api.sns.model import SQS, Status, Subscription, Topic
 from aws_api.sqlite_file import SqliteFile
+from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import NotNow, Unreachable
 from boreal.observability import logs
-from boreal.tasks import TaskGroup
 
 _TIMEOUT_S: Final = 15.0
 _DISK_RETRY_S: Final = 1.0

@@ -13,7 +13,7 @@ from aws_api.iam.principals import Principal
 from aws_api.rds.context import RdsContext
 from aws_api.rds.resources import Cluster
 from boreal.errors import BadUsage, Refused
-from boreal.sigv4 import SignatureError
+from boreal.security.sigv4 import SignatureError
 
 _REGION: Final = re.compile(r"[a-z]{2,4}(-[a-z]{1,20}){1,3}-[0-9]{1,2}")
 

@@ -16,12 +16,12 @@ from aws_api.sql_calls.access import Access, AccessDenied
 from aws_api.sql_calls.frames import Backend
 from aws_api.sql_calls.operations import OPERATIONS
 from aws_api.wire.errors import AwsError
+from boreal.concurrency.tasks import TaskGroup
 from boreal.engines import POSTGRES
 from boreal.errors import BorealError, Refused
 from boreal.observability import logs
 from boreal.rpc.generated.aws_tunnel_pb2 import TunnelBytes
 from boreal.rpc.generated.aws_tunnel_pb2_grpc import AwsTunnelStub
-from boreal.tasks import TaskGroup
 
 _INSUFFICIENT_PRIVILEGE: Final = "42501"
 _INVALID_PARAMETER_VALUE: Final = "22023"

@@ -7,6 +7,7 @@ from enum import Enum
 from types import MappingProxyType
 from typing import Any
 
+from aws_api.wire import botocore_version
 from aws_api.wire.model import Protocol, Service
 
 _MESSAGE_CHARACTERS = 2000
@@ -57,6 +58,8 @@ class InvalidRequest(Exception):
     def aws_error(self, service: Service) -> AwsError:
         """The error response. It is truncated: a name can be as long as a request."""
         message = self.message[:_MESSAGE_CHARACTERS]
+        if botocore_version.IS_OLDER and self.violation is not Violation.MALFORMED:
+            message += f". {botocore_version.REMEDY}"
         code = _CODES[service.protocol][self.violation]
         if self.violation in (Violation.MISSING, Violation.INVALID):
             if service.query_compatible:

@@ -39,6 +39,16 @@ _MODEL_NAMES = {"monitoring": "cloudwatch"}
 _RELAXED = {"rds": (("DataFilter", "pattern"), ("Arn", "min"))}
 """By service: shapes and a constraint that they lose. A filter can name any table, and TargetArn
 may be a short URL."""
+_NEWER_PROTOCOLS = {
+    "monitoring": {
+        "protocols": ["smithy-rpc-v2-cbor", "json", "query"],
+        "awsQueryCompatible": {},
+        "jsonVersion": "1.0",
+        "targetPrefix": "GraniteServiceVersion20100801",
+    },
+    "pi": {"protocols": ["smithy-rpc-v2-cbor", "json"]},
+}
+"""By service: metadata that an older botocore lacks. Newer clients use only these protocols."""
 _EXAMPLES = {
     Protocol.QUERY: "rds",
     Protocol.JSON: "secretsmanager",
@@ -100,6 +110,7 @@ def model_of(name: str) -> ServiceModel:
     description = loader.load_service_model(model_name, "service-2")
     for shape, constraint in _RELAXED.get(name, ()):
         description["shapes"].get(shape, {}).pop(constraint, None)
+    description["metadata"].update(_NEWER_PROTOCOLS.get(name, {}))
     return ServiceModel(description, model_name)
 
 

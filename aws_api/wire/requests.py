@@ -14,7 +14,7 @@ from aws_api.wire import documents, query_protocol
 from aws_api.wire.errors import AwsError, InvalidRequest, Violation
 from aws_api.wire.message import BODY_BYTES, Request
 from aws_api.wire.model import Protocol, Service
-from boreal.sigv4 import QUERY_PARAMETERS
+from boreal.security.sigv4 import QUERY_PARAMETERS
 
 _CBOR_PATH = re.compile(r"/service/([\w.]+)/operation/(\w+)")
 

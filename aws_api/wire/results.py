@@ -1,6 +1,7 @@
 """Validation of a handler's result against its output shape.
 
-A mismatch is a bug in the handler: it raises Internal and is never sent.
+A mismatch is a bug in the handler: it raises Internal and is never sent. For the exception, see
+`botocore_version`.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from typing import Any
 from botocore.model import Shape, StructureShape
 from cbor2 import CBORTag
 
-from aws_api.wire import timestamps
+from aws_api.wire import botocore_version, timestamps
 from aws_api.wire.constraints import joined
 from boreal.errors import Internal
 
@@ -67,7 +68,10 @@ def members(shape: StructureShape, value: Any, path: str) -> Iterator[tuple[str,
     for name, member in value.items():
         if member is not None:
             if name not in shapes:
-                raise Internal(f"{shape.name} has no member {joined(path, name)}")
+                if not botocore_version.IS_OLDER:
+                    raise Internal(f"{shape.name} has no member {joined(path, name)}")
+                botocore_version.report_omitted(shape.name, name)
+                continue
             count += 1
             yield name, shapes[name], member, joined(path, name)
     if count != 1 and shape.is_tagged_union:

@@ -13,8 +13,8 @@ from aws_api.wire import timestamps
 from aws_api.wire.errors import AwsError
 from aws_api.wire.message import Request
 from aws_api.wire.model import guess_service
-from boreal import sigv4
-from boreal.sigv4 import EXPIRED_TOKEN, INCOMPLETE, MISMATCH, Signature, SignatureError
+from boreal.security import sigv4
+from boreal.security.sigv4 import EXPIRED_TOKEN, INCOMPLETE, MISMATCH, Signature, SignatureError
 
 _ERRORS = {
     INCOMPLETE: (400, "IncompleteSignatureException"),

@@ -9,10 +9,10 @@ from typing import TypeVar
 from bench.systems import Boreal
 from bench.workspace import stored_bytes
 from boreal.client.control import connect
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import ProcessFailed
 from boreal.local import cluster
 from boreal.rpc.generated.fleet_pb2 import ListNodesResponse
-from boreal.waiting import wait_until
 
 MB = 1_000_000
 _LONGEST_S = 3600.0

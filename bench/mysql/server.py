@@ -12,9 +12,9 @@ from typing import Any
 
 import pymysql
 
+from boreal.concurrency.waiting import wait_until
 from boreal.engines.mysql.binaries import MysqlBinaries
 from boreal.errors import Internal, ProcessFailed
-from boreal.waiting import wait_until
 
 TIMEOUT_S = 300.0
 _DEFAULTS: Mapping[str, str] = MappingProxyType(

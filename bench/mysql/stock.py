@@ -22,12 +22,12 @@ from pymysql.cursors import DictCursor
 from bench.accounting import Kind, Tree
 from bench.load import Target
 from bench.mysql.server import TIMEOUT_S, StockMysql, initialize
+from boreal.concurrency.waiting import wait_until
 from boreal.engines.mysql.binaries import MysqlBinaries
 from boreal.errors import ProcessFailed
 from boreal.local.ports import free_ports
 from boreal.names import HOST
 from boreal.quorum import SIX_WAY
-from boreal.waiting import wait_until
 
 _NAME = "bench"
 """The user and the database."""

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from bench.harness import log
 from bench.workspace import make_workspace
-from boreal.regions import DEFAULT_REGION
+from boreal.model.regions import DEFAULT_REGION
 from lab.cluster_fixture import discard
 from lab.deployments import regions_setup
 from lab.deployments.regions import GlobalDeployment

@@ -13,10 +13,10 @@ import psutil
 from bench import alternating
 from bench.harness import log
 from bench.regions.fleets import PRIMARY, SECONDARY, Setup, regions_directory
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import ProcessFailed
 from boreal.names import REPLICATOR
 from boreal.types import parse_lsn
-from boreal.waiting import wait_until
 from lab.deployments import regions_setup
 from lab.deployments.regions import GlobalDeployment
 from lab.region_roles import member

@@ -13,9 +13,9 @@ import click
 from bench import harness, machine
 from bench.mysql import sysbench
 from bench.serverless import fleet, resume, shrink, step, waves
-from boreal.capacity import CapacityRange
 from boreal.engines import MYSQL
 from boreal.errors import BadUsage
+from boreal.model.capacity import CapacityRange
 
 _Command = TypeVar("_Command", bound=Callable[..., None])
 _MEGABYTES = click.IntRange(1, 10_000)

@@ -9,13 +9,13 @@ from pathlib import Path
 
 from bench import accounting, harness
 from bench.systems import Boreal
-from boreal.capacity import CapacityRange
+from boreal.concurrency.waiting import wait_until
 from boreal.engines import MYSQL
 from boreal.engines.mysql.binaries import MysqlBinaries
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import ProcessFailed
 from boreal.local import cluster
-from boreal.waiting import wait_until
+from boreal.model.capacity import CapacityRange
 from lab import command
 from lab.deployments.control_connection import ControlConnection
 from lab.deployments.local import LocalDeployment

@@ -10,10 +10,10 @@ from typing import Any
 
 from bench.harness import log
 from bench.serverless.fleet import TIMEOUT_S, Fleet, Measured
-from boreal.capacity import CapacityRange
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import ProcessFailed
+from boreal.model.capacity import CapacityRange
 from boreal.rpc.generated.catalog_pb2 import ClusterState
-from boreal.waiting import wait_until
 from lab.sessions import SqlError, connect, retrying
 from lab.workloads.scan import Scan
 

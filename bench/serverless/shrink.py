@@ -9,8 +9,8 @@ from typing import Any
 
 from bench.harness import log
 from bench.serverless.fleet import INSTANCE, TIMEOUT_S, Fleet, Measured
-from boreal.capacity import CapacityRange
 from boreal.errors import BadUsage, ProcessFailed
+from boreal.model.capacity import CapacityRange
 from lab.history import Outcome
 from lab.sessions import connect
 from lab.workloads.clients import Clients

@@ -19,9 +19,9 @@ from bench.harness import log
 from bench.load import Target
 from bench.mysql import sysbench
 from bench.serverless.fleet import INSTANCE, TIMEOUT_S, Fleet, Measured
-from boreal.capacity import ACU_CPUS, SCALE_DOWN_SETTING, STEP_ACU, CapacityRange
 from boreal.client.capacity import instance_size
 from boreal.engines.postgres.binaries import PostgresBinaries
+from boreal.model.capacity import ACU_CPUS, SCALE_DOWN_SETTING, STEP_ACU, CapacityRange
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 
 _RISE_S = 5

@@ -25,9 +25,9 @@ from bench.sustained.clock import LoadClock
 from bench.sustained.figures import Sample
 from bench.sustained.plan import GIN_INSERTS_PER_S, LOOKUPS_PER_S, Phase, Step
 from bench.sustained.workloads import Workload, insert_document, search_documents
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import ProcessFailed
 from boreal.local import process_tree
-from boreal.waiting import wait_until
 from lab.sessions import Session, connect
 
 _MARKS_PER_S = 10

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from boreal.engines.interface import TimePoint
 from boreal.rpc.generated.archive_pb2 import ArchivedRange, ClockStep, VolumeRecord
-from boreal.wall_clock import SET_BACK_US
+from boreal.system.wall_clock import SET_BACK_US
 
 _FORWARD_US: Final = 600_000_000
 """Longer than the usual pause between two readings."""

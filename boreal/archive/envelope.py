@@ -14,8 +14,8 @@ import zlib
 from functools import cached_property, lru_cache
 from typing import Final
 
-from boreal.encryption import KEY_BYTES, Keys, VolumeCipher
 from boreal.errors import BadUsage, DamagedObject, Internal, NewerFormat, WrongMasterKey
+from boreal.security.encryption import KEY_BYTES, Keys, VolumeCipher
 
 if sys.version_info >= (3, 14):
     from compression import zstd

@@ -1,4 +1,4 @@
-"""The archive's copy of the key history (boreal.encryption), one object for each rotation.
+"""The archive's copy of the key history (boreal.security.encryption), one object for each rotation.
 
 Objects are never rewritten, so those from before a rotation stay under the former master key.
 """

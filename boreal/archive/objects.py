@@ -14,9 +14,9 @@ from boreal.archive import key_history, layout
 from boreal.archive.envelope import Envelope, damaged
 from boreal.archive.index import Entry, Index
 from boreal.archive.store import Store
-from boreal.encryption import Keys
 from boreal.errors import BadUsage, DamagedObject, MissingObject, NewerFormat, WrongMasterKey
 from boreal.rpc.generated.archive_pb2 import BackupRecord
+from boreal.security.encryption import Keys
 
 PREFETCH: Final = 4
 """Objects that are read at once, each of up to 16 MiB."""

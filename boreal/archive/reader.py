@@ -16,7 +16,7 @@ from boreal.archive.objects import Archive, parsed, prefetched, settings_name, v
 from boreal.archive.plan import Piece, Plan, plan_for
 from boreal.archive.target import find_end
 from boreal.errors import DamagedObject, Internal, MissingObject, NewerFormat, WrongMasterKey
-from boreal.former_majors import engine_of_volume
+from boreal.model.former_majors import engine_of_volume
 from boreal.quorum import Lineage
 from boreal.rpc.generated import archive_pb2 as pb
 from boreal.rpc.generated.storage_pb2 import ImportPagesRequest

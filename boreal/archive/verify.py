@@ -19,7 +19,7 @@ from boreal.archive.plan import Piece, pieces_until
 from boreal.archive.reader import ObjectReader, StoredBundle, WalChunk
 from boreal.archive.retention import needed_objects, needs_of
 from boreal.errors import DamagedObject, MissingObject, NewerFormat, WrongMasterKey
-from boreal.former_majors import engine_of_volume
+from boreal.model.former_majors import engine_of_volume
 from boreal.rpc.generated.replicator_pb2 import Verification
 from boreal.types import format_lsn
 

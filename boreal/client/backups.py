@@ -9,10 +9,10 @@ from grpc import aio
 
 from boreal.client.catalog import CatalogClient
 from boreal.client.recovery_target import RecoveryTarget
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.engines.versions import ask_for_build
 from boreal.errors import Failed
-from boreal.former_majors import major_at
-from boreal.load_aware_timeout import stretched_s
+from boreal.model.former_majors import major_at
 from boreal.names import CONTROL
 from boreal.rpc.edge import calling
 from boreal.rpc.generated import control_pb2, control_pb2_grpc, replicator_pb2, replicator_pb2_grpc

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from boreal.capacity import CapacityRange, size_of
+from boreal.model.capacity import CapacityRange, size_of
 from boreal.names import DEFAULT_TIER
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSize, InstanceSpec
 

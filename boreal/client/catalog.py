@@ -10,8 +10,8 @@ from typing import Final
 
 from grpc import aio
 
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import BadUsage, NotNow, UnknownOutcome, Unreachable
-from boreal.load_aware_timeout import stretched_s
 from boreal.names import CONTROL, FIRST
 from boreal.rpc.edge import calling
 from boreal.rpc.generated import catalog_pb2, catalog_pb2_grpc

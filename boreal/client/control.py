@@ -16,8 +16,8 @@ from boreal.client.catalog import CatalogClient
 from boreal.client.recovery_target import RecoveryTarget
 from boreal.client.regions import RegionsClient
 from boreal.client.storage import StorageFleetClient
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import BadUsage, NotWriter, UnknownCall, UnknownOutcome, Unreachable
-from boreal.load_aware_timeout import stretched_s
 from boreal.names import CONTROL, FIRST
 from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import (

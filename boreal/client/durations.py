@@ -70,7 +70,7 @@ def format_seconds(seconds: float) -> str:
     return " ".join(parts) or "0 seconds"
 
 
-class Duration(click.ParamType[int]):
+class Duration(click.ParamType):  # type: ignore[type-arg]  # generic only in newer click
     """A limit in whole seconds; `unlimited` and `never` are 0.
 
     With `bare_seconds`, for options that are documented in seconds, a number needs no unit.
@@ -107,7 +107,7 @@ class Duration(click.ParamType[int]):
         return seconds
 
 
-class Timeout(click.ParamType[float]):
+class Timeout(click.ParamType):  # type: ignore[type-arg]  # generic only in newer click
     """How long to wait, in seconds. A number needs no unit."""
 
     name = "duration"

@@ -11,11 +11,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
+from boreal.archive.iceberg_url import is_iceberg_url, parse_iceberg_url
 from boreal.client.aws import AwsClient
 from boreal.client.warehouse import Warehouse, Workgroup, quoted
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import BadUsage, BorealError
-from boreal.iceberg_url import is_iceberg_url, parse_iceberg_url
-from boreal.load_aware_timeout import stretched_s
 from boreal.names import ALLOW_UNENCRYPTED_TAG
 
 SYNCED: Final = "Synced"

@@ -109,7 +109,7 @@ def describe(at: datetime, now: datetime) -> str:
     return f"{RecoveryTarget(at=at)} ({in_utc}{distance})"
 
 
-class When(click.ParamType[RecoveryTarget]):
+class When(click.ParamType):  # type: ignore[type-arg]  # generic only in newer click
     """A moment on the command line, by this machine's clock and time zone."""
 
     name = "when"

@@ -6,8 +6,8 @@ from typing import Final
 
 from grpc import aio
 
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import BadUsage
-from boreal.load_aware_timeout import stretched_s
 from boreal.names import CONTROL
 from boreal.rpc.edge import calling
 from boreal.rpc.generated import regions_pb2, regions_pb2_grpc

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from grpc import aio
 
-from boreal.load_aware_timeout import stretched_s
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.names import CONTROL, by_number
 from boreal.rpc.edge import calling
 from boreal.rpc.generated import fleet_pb2, fleet_pb2_grpc

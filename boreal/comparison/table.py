@@ -19,8 +19,8 @@ from enum import Enum, auto
 from typing import Final
 
 from boreal.comparison.server import Checksums, Definition, Definitions, Pair, Server, Table
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.errors import NotNow, Refused, UnknownOutcome, Unreachable
-from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
 
 _ROUNDS: Final = 8
 _CATCH_UP_S: Final = 90.0

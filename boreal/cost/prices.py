@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from boreal.errors import BadUsage
-from boreal.instance_class import parse_class
+from boreal.model.instance_class import parse_class
 
 BUNDLED: Final = Path(__file__).with_name("prices.toml")
 VARIABLE: Final = "BOREAL_PRICES"

@@ -25,7 +25,7 @@ from boreal.local.cluster import (
 from boreal.local.fleet import FleetConfig, StorageEntry, port_names
 from boreal.local.ports import HIGHEST_PORT, PORTS_VARIABLE, free_ports, is_free
 from boreal.local.regions import recorded_fleet
-from boreal.loopback import OWN_NETWORKS, Hosts
+from boreal.model.loopback import OWN_NETWORKS, Hosts
 from boreal.names import (
     CLUSTER_QUOTA,
     DEFAULT_TIER,

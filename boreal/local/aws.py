@@ -17,15 +17,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from boreal import access_keys
 from boreal.errors import BadUsage
-from boreal.files import make_directory, sync_directory, write_atomic
 from boreal.local.cluster import ClusterConfig
 from boreal.local.ports import free_ports, is_free
 from boreal.local.process_record import ProcessState, look
 from boreal.local.regions import linked_fleets
+from boreal.model.regions import DEFAULT_REGION
 from boreal.names import HOST, SERVICE_ENDPOINTS
-from boreal.regions import DEFAULT_REGION
+from boreal.security import access_keys
+from boreal.system.files import make_directory, sync_directory, write_atomic
 from boreal_launcher import AS_MODULE
 
 NAME: Final = "aws"

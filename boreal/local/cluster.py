@@ -6,7 +6,7 @@ import json
 import os
 import re
 import shlex
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
@@ -14,10 +14,9 @@ from typing import Any
 
 from boreal.engines import POSTGRES, majors
 from boreal.errors import BadUsage, NotNow
-from boreal.files import make_directory, write_atomic
 from boreal.local import prometheus
 from boreal.local.fleet import FleetConfig, port_names
-from boreal.loopback import Hosts
+from boreal.model.loopback import Hosts
 from boreal.names import (
     CONTROL,
     ENDPOINTS,
@@ -29,6 +28,7 @@ from boreal.names import (
     connection_string,
     is_storage_node,
 )
+from boreal.system.files import make_directory, write_atomic
 from boreal.types import InstanceName
 
 POSTGRES_PORT = 54320
@@ -95,7 +95,7 @@ class ClusterConfig:
     encrypt: bool = False
     """Whether the volume that its first instance creates must be encrypted."""
     network: int = 0
-    """The loopback network of its endpoints (boreal.loopback)."""
+    """The loopback network of its endpoints (boreal.model.loopback)."""
     secondary: bool = False
     foreign_password: str = ""
     """These two are what the control plane last said: whether the cluster is a secondary, and the
@@ -222,6 +222,15 @@ class ClusterConfig:
             **{entry.name: entry.metrics_port for entry in self.compute},
         }
 
+    def write_metrics_targets(self, started: Container[str] = ()) -> None:
+        """Tell Prometheus of the first cluster's processes, or of another's `started` instances."""
+        listed = [each for each in self.compute if self.is_first or each.name in started]
+        ports = {str(each.name): each.metrics_port for each in listed}
+        if self.is_first:
+            prometheus.write_fleet_targets(self.fleet, ports)
+        else:
+            prometheus.write_cluster_targets(self.data_dir, self.name, ports)
+
     def save(self) -> None:
         """Write cluster.json and the password file, atomically and readable by the owner only."""
         content = asdict(self)
@@ -232,7 +241,7 @@ class ClusterConfig:
             content |= self.fleet.to_json()
         write_atomic(self.password_file, self.fleet.master_password + "\n")
         if self.is_first:
-            prometheus.write_targets(self)
+            self.write_metrics_targets()
         # Last, because this file marks the directory as a cluster.
         write_atomic(self.data_dir / "cluster.json", json.dumps(content, indent=2) + "\n")
 
@@ -279,7 +288,7 @@ def editing(data_dir: Path) -> Iterator[ClusterConfig]:
 
 def locked(data_dir: Path) -> AbstractContextManager[int]:
     """One lock for a whole fleet: two clusters must not choose the same ports."""
-    from boreal import locks  # loads asyncio, which `boreal dsn` does not need
+    from boreal.concurrency import locks  # loads asyncio, which `boreal dsn` does not need
 
     return locks.held(
         fleet_of(data_dir) / "run" / "config.lock",

@@ -12,8 +12,8 @@ from boreal.local.aws import keys_file
 from boreal.local.cluster import ClusterConfig, InstanceEntry
 from boreal.local.fleet import StorageEntry
 from boreal.local.process_record import look
+from boreal.model.regions import DEFAULT_REGION
 from boreal.names import CONTROL, ENDPOINTS, HOST, REPLICATOR, WAREHOUSE, is_proxy, is_storage_node
-from boreal.regions import DEFAULT_REGION
 from boreal_launcher import AS_MODULE
 
 _PROGRAMS = frozenset(

@@ -13,7 +13,7 @@ from typing import Final
 
 from boreal.errors import BadUsage
 from boreal.names import HOST, INSTANCE_NAMES, MAX_INSTANCES
-from boreal.port_range import parse_port_range
+from boreal.system.port_range import parse_port_range
 
 EVERY_INTERFACE: Final = "0.0.0.0"  # noqa: S104 - only on request
 _HOST_NAME: Final = re.compile(r"[a-z0-9_][a-z0-9_-]{0,62}(\.[a-z0-9_-]{1,63}){0,16}")
@@ -52,7 +52,8 @@ class Exposure:
     def external_addresses(self) -> list[str]:
         """Where the endpoints listen besides loopback.
 
-        A wildcard socket would conflict with their sockets at the addresses of `boreal.loopback`.
+        A wildcard socket would conflict with their sockets at the addresses of
+        `boreal.model.loopback`.
         """
         if not self.is_external:
             return []

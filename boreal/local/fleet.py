@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any
 from boreal.engines.postgres.installation import BUNDLED
 from boreal.errors import BadUsage
 from boreal.local.exposure import Exposure
+from boreal.model.regions import DEFAULT_REGION
 from boreal.names import COMMAND, CONTROL, ENDPOINTS, HOST, REPLICATOR, WAREHOUSE
-from boreal.regions import DEFAULT_REGION
 from boreal.types import NodeName
 
 if TYPE_CHECKING:
@@ -143,7 +143,7 @@ class FleetConfig:
 
     @property
     def key_history_file(self) -> Path:
-        """The former master keys (boreal.encryption). It exists from the first rotation on."""
+        """The file of the former master keys, which exists from the first rotation on."""
         return self.directory / KEY_HISTORY
 
     @property

@@ -24,7 +24,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
-from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.local import detach
 from boreal.local.cluster import fleet_of
 from boreal.local.process_record import look

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from boreal.errors import BadUsage
-from boreal.files import sync_directory, write_atomic
+from boreal.system.files import sync_directory, write_atomic
 
 FILE: Final = "init-scripts.json"
 LOCK: Final = Path("run/init.lock")

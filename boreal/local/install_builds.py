@@ -7,7 +7,6 @@ from pathlib import Path
 
 import click
 
-from boreal.cached_files import ensure_link
 from boreal.engines import MYSQL, POSTGRES
 from boreal.engines.downloads import image_builds, image_home
 from boreal.engines.mysql import installation as mysql
@@ -17,6 +16,7 @@ from boreal.engines.postgres.binaries import find_binaries
 from boreal.engines.versions import check_major, check_tested, is_version, version_of
 from boreal.errors import BadUsage
 from boreal.local.builds import BUNDLED_VERSIONS, engine_of
+from boreal.system.cached_files import ensure_link
 
 
 def download(version: str, builds: Path, *, allow_untested: bool) -> Path | None:

@@ -9,10 +9,10 @@ from typing import Final
 
 import rattler
 
-from boreal import conda, conda_lock
 from boreal.engines.majors import MAJORS
 from boreal.engines.mysql import installation as mysql
 from boreal.engines.postgres import installation as postgres
+from boreal.installation import conda, conda_lock
 
 _POSTGRES_ICU: Final = "icu 78.*"
 """Indexes on text depend on its sort order. Users would have to rebuild them after a change."""

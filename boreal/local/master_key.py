@@ -13,13 +13,13 @@ from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 
-from boreal.encryption import KEY_BYTES, Keys, write_history
 from boreal.errors import BadUsage
-from boreal.files import sync_directory, sync_file, write_atomic
 from boreal.local import process_record
 from boreal.local.cluster import ClusterConfig, editing, where_option
 from boreal.local.fleet import KEY_FINGERPRINT, FleetConfig
 from boreal.names import CONTROL
+from boreal.security.encryption import KEY_BYTES, Keys, write_history
+from boreal.system.files import sync_directory, sync_file, write_atomic
 
 
 def keys_of(fleet: FleetConfig) -> Keys:

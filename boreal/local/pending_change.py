@@ -13,11 +13,11 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from boreal.capacity import CapacityRange
 from boreal.engines.versions import ask_for_build
 from boreal.errors import BadUsage
-from boreal.files import sync_directory, write_atomic
 from boreal.local import cluster
+from boreal.model.capacity import CapacityRange
+from boreal.system.files import sync_directory, write_atomic
 
 if TYPE_CHECKING:
     from boreal.rpc.generated.catalog_pb2 import ClusterSpec

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import psutil
 
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import ProcessFailed
 from boreal.local.process_record import ended, kernel_state, parent_of
-from boreal.waiting import wait_until
 
 _SIGNAL_TIMEOUT_S = 5.0
 _SEGMENTS = Path("/proc/sysvipc/shm")

@@ -28,15 +28,15 @@ from pathlib import Path
 
 import psutil
 
-from boreal import locks
+from boreal.concurrency import locks
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.errors import BadUsage, ProcessFailed
-from boreal.files import write_atomic
-from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.local import environment, fork_server, process_record, process_tree
 from boreal.local.cluster import where_option
 from boreal.local.process_record import ProcessState, ProcessStatus, Record
 from boreal.names import CONTROL, INSTANCE_NAMES
 from boreal.observability import log_files
+from boreal.system.files import write_atomic
 
 __all__ = ["LocalProcesses", "ProcessState", "ProcessStatus"]
 

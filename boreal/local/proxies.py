@@ -11,9 +11,9 @@ from typing import Final
 from boreal.errors import BadUsage
 from boreal.local.fleet import FleetConfig
 from boreal.local.ports import is_free
-from boreal.loopback import OWN_NETWORKS
+from boreal.model.loopback import OWN_NETWORKS
+from boreal.model.proxy_addresses import PORT_TAG, ProxyAddress
 from boreal.names import HOST
-from boreal.proxy_addresses import PORT_TAG, ProxyAddress
 from boreal.rpc.identity import PEER_NAME
 
 _CERTIFICATE: Final = "proxy"
@@ -58,7 +58,7 @@ class LoopbackProxies:
         """See `ProxyNetwork`."""
         if self.fleet.insecure:
             return ""
-        from boreal.certificates import LOCAL_NAMES, issue  # takes a tenth of a second
+        from boreal.security.certificates import LOCAL_NAMES, issue  # takes a tenth of a second
 
         names = sorted({*LOCAL_NAMES, *hosts} - {PEER_NAME})
         issue(self.fleet.tls_dir, [_CERTIFICATE], server_names=names, soon_is_good=True)

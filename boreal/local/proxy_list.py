@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from boreal.files import write_atomic
-from boreal.proxy_runtime import ProxySummary
+from boreal.model.proxy_runtime import ProxySummary
+from boreal.system.files import write_atomic
 
 _FILE: Final = "aws/proxies.json"
 

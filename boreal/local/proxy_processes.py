@@ -9,14 +9,14 @@ from typing import Final, TypeVar
 
 import psutil
 
-from boreal.load_aware_timeout import stretched_s
-from boreal.local import allocation, aws, cluster, prometheus, proxy_list
+from boreal.concurrency.load_aware_timeout import stretched_s
+from boreal.concurrency.waiting import wait_until
+from boreal.local import allocation, aws, cluster, proxy_list
 from boreal.local.ports import free_ports
 from boreal.local.processes import LocalProcesses
 from boreal.local.proxy_list import ProxyList
+from boreal.model.proxy_runtime import ProxySummary
 from boreal.names import is_proxy
-from boreal.proxy_runtime import ProxySummary
-from boreal.waiting import wait_until
 from boreal_launcher import AS_MODULE
 
 _LISTENS_S: Final = 20.0
@@ -96,5 +96,5 @@ class DetachedProxies:
             port = self._metrics_port or free_ports(1, avoid=allocation.ports_here(config))[0]
             self._metrics_port = port if proxies else None
             proxy_list.write(self._fleet, ProxyList(proxies, self._metrics_port))
-            prometheus.write_targets(config)
+            config.write_metrics_targets()
         return self._metrics_port

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from boreal.host_names import HostNames
 from boreal.local.cluster import ClusterConfig, load, others
-from boreal.loopback import Hosts
+from boreal.model.host_names import HostNames
+from boreal.model.loopback import Hosts
 from boreal.names import COMMAND
 
 
@@ -18,8 +18,8 @@ def certify(config: ClusterConfig, more: Sequence[str] = ()) -> None:
     """
     if config.fleet.insecure:
         return
-    from boreal.certificates import LOCAL_NAMES, issue  # takes a tenth of a second
     from boreal.rpc.identity import PEER_NAME
+    from boreal.security.certificates import LOCAL_NAMES, issue  # takes a tenth of a second
 
     # Instances of the same name share a certificate, whatever their cluster.
     clusters = [config, *map(load, others(config.fleet.directory))]

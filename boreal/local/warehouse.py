@@ -10,8 +10,9 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import BadUsage
-from boreal.extras import install_command, wait_for_installation
+from boreal.installation.extras import install_command, wait_for_installation
 from boreal.local import allocation, cluster, process_record
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import command_line
@@ -19,7 +20,6 @@ from boreal.local.ports import accepts
 from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.local.tls_files import certify
 from boreal.names import CONTROL, HOST, WAREHOUSE
-from boreal.waiting import wait_until
 
 _EXTRA: Final = ("duckdb", "pyarrow", "sqlglot", "pyiceberg")
 _LISTENS_BOUND_S: Final = 20.0

@@ -9,17 +9,17 @@ from pathlib import Path
 
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.errors import BadUsage
-from boreal.files import write_atomic
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.data_dir import IMPORT_SOURCE
-from boreal.loopback import Hosts
 from boreal.migration.record import ATTRIBUTE, Record, Stage, record_of
 from boreal.migration.source import Job, Target
+from boreal.model.loopback import Hosts
 from boreal.names import FIRST, connection_string
 from boreal.operations.pausing import can_pause
 from boreal.operations.reporter import Reporter
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec
+from boreal.system.files import write_atomic
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

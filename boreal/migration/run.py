@@ -9,7 +9,6 @@ from copy import deepcopy
 from functools import partial
 from urllib.parse import quote
 
-from boreal.capacity import CapacityRange
 from boreal.client.capacity import set_range
 from boreal.engines import majors
 from boreal.errors import BadUsage, BorealError, Failed
@@ -25,6 +24,7 @@ from boreal.migration.source import (
     Source,
     Status,
 )
+from boreal.model.capacity import CapacityRange
 from boreal.names import check_name
 from boreal.operations import clusters
 from boreal.operations.interrupt import Interrupted, interrupt_on_termination

@@ -18,7 +18,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from boreal.files import write_atomic
+from boreal.system.files import write_atomic
 
 ROTATE_AT_BYTES: Final = 10 << 20
 ROTATED_FILES: Final = 2

@@ -10,8 +10,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BadUsage
-from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.local import aws
 from boreal.local.aws import AwsService
 from boreal.local.cluster import ClusterConfig
@@ -19,7 +19,7 @@ from boreal.local.command_lines import control_plane_runs
 from boreal.local.ports import accepts
 from boreal.local.process_record import ProcessState
 from boreal.local.processes import LocalProcesses
-from boreal.regions import DEFAULT_REGION
+from boreal.model.regions import DEFAULT_REGION
 
 if TYPE_CHECKING:
     from boreal.client.control import Place, RemoteCluster

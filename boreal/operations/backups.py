@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Final
 
 from boreal.client.control import command_identity
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.errors import BorealError, NotNow, UnknownOutcome, Unreachable
-from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.local import environment, process_record
 from boreal.local.cluster import ClusterConfig, load, where_option
 from boreal.local.command_lines import command_line
@@ -17,9 +17,9 @@ from boreal.local.fleet import MASTER_KEY
 from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.local.replicator import has_local_archive
 from boreal.names import CONTROL, HOST, REPLICATOR
-from boreal.operations.prepare import UpOptions
 from boreal.operations.printable import printable
 from boreal.operations.reporter import Reporter
+from boreal.operations.up_options import UpOptions
 from boreal.rpc import health
 
 _CHECK_S: Final = 8.0

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from boreal.capacity import CapacityRange, InstanceCapacity, Kind
 from boreal.client.capacity import change_range, instance_size
 from boreal.client.control import Place, connect, of_control_plane
-from boreal.identifiers import get_instance
+from boreal.model.capacity import CapacityRange, InstanceCapacity, Kind
+from boreal.model.identifiers import get_instance
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
 
 

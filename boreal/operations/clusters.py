@@ -6,11 +6,10 @@ import asyncio
 import time
 from pathlib import Path
 
-from boreal import locales
 from boreal.client.capacity import add_instance, range_of, set_range
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.client.recovery_target import RecoveryTarget
-from boreal.engines import POSTGRES
+from boreal.engines import POSTGRES, locales
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.builds import installation_for

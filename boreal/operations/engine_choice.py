@@ -4,11 +4,8 @@ from __future__ import annotations
 
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-from boreal import libraries, locales
-from boreal.accounts import Account
-from boreal.engines import MYSQL, POSTGRES, majors
+from boreal.engines import MYSQL, POSTGRES, locales, majors
 from boreal.engines.mysql import installation as mysql_installation
 from boreal.engines.postgres import build_choices
 from boreal.engines.postgres import installation as postgres_installation
@@ -25,9 +22,9 @@ from boreal.names import (
 )
 from boreal.operations.reporter import Reporter
 from boreal.operations.tested_versions import default_postgres
-
-if TYPE_CHECKING:
-    from boreal.operations.prepare import UpOptions
+from boreal.operations.up_options import UpOptions
+from boreal.system import libraries
+from boreal.system.accounts import Account
 
 _LIBRARIES = (
     "native",

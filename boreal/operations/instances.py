@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import time
 
-from boreal.capacity import InstanceCapacity
 from boreal.client.capacity import add_instance
 from boreal.client.catalog import is_serving
 from boreal.client.control import (
@@ -16,12 +15,13 @@ from boreal.client.control import (
     of_control_plane,
 )
 from boreal.errors import BadUsage
-from boreal.identifiers import find_instance, get_instance, identifier_of
 from boreal.local import allocation, cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs, lacking
 from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
+from boreal.model.capacity import InstanceCapacity
+from boreal.model.identifiers import find_instance, get_instance, identifier_of
 from boreal.operations.capacity import apply_to_instance
 from boreal.operations.interrupt import on_interrupt
 from boreal.operations.pausing import resumed

@@ -14,7 +14,6 @@ import subprocess
 import time
 from pathlib import Path
 
-from boreal.encryption import Keys, write_history
 from boreal.errors import BadUsage
 from boreal.local import cluster, master_key, process_record
 from boreal.local.cluster import ClusterConfig, where_option
@@ -26,6 +25,7 @@ from boreal.names import CONTROL, REPLICATOR
 from boreal.operations.interrupt import on_interrupt
 from boreal.operations.reporter import Reporter
 from boreal.operations.starting import Start
+from boreal.security.encryption import Keys, write_history
 from boreal_launcher import AS_MODULE
 
 

@@ -9,9 +9,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from boreal.client.control import connect, if_reachable, of_control_plane
-from boreal.disk_space import release_reserves
 from boreal.errors import BadUsage
-from boreal.identifiers import identifier_of, zone_of
 from boreal.local import aws, cluster, pending_change, proxy_processes, warehouse
 from boreal.local.aws import NAME as AWS
 from boreal.local.cluster import ClusterConfig, where_option
@@ -27,6 +25,8 @@ from boreal.local.master_key import check_master_key
 from boreal.local.pending_change import PendingChange
 from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
+from boreal.model.disk_space import release_reserves
+from boreal.model.identifiers import identifier_of, zone_of
 from boreal.names import (
     CACHE_RECORD,
     CONTROL,
@@ -44,12 +44,13 @@ from boreal.operations.backups import await_replicator_tasks, check_archive, ren
 from boreal.operations.capacity import set_capacity
 from boreal.operations.interrupt import on_interrupt
 from boreal.operations.key_rotation import restart_with_key
-from boreal.operations.prepare import UpOptions, prepare_config
+from boreal.operations.prepare import prepare_config
 from boreal.operations.regions import joining, leaving
 from boreal.operations.regions.membership import is_secondary
 from boreal.operations.reporter import Reporter, Silent
 from boreal.operations.settings import change, validate_settings
 from boreal.operations.starting import Start
+from boreal.operations.up_options import UpOptions
 from boreal.rpc.generated.catalog_pb2 import InstanceSpec
 
 _FIRST_TO_STOP = (CONTROL, ENDPOINTS, AWS)

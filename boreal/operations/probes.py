@@ -6,8 +6,8 @@ import asyncio
 import importlib
 from urllib.parse import urlsplit
 
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.engines import MYSQL
-from boreal.load_aware_timeout import stretched_s
 
 _CONNECT_S = 5.0
 _PINNED = (

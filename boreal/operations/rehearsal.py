@@ -13,7 +13,6 @@ from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import quote
 
-from boreal import libraries
 from boreal.engines import POSTGRES
 from boreal.errors import BadUsage, NotNow, ProcessFailed
 from boreal.local import environment, init_progress
@@ -22,7 +21,8 @@ from boreal.local.command_lines import control_plane_runs
 from boreal.local.ports import free_ports, is_free
 from boreal.local.processes import LocalProcesses
 from boreal.names import DATABASES, ENDPOINTS, FIRST, MASTER_USER, connection_string
-from boreal.syscalls import pidfd_open
+from boreal.system import libraries
+from boreal.system.syscalls import pidfd_open
 from boreal_launcher import AS_MODULE
 
 NAME: Final = "rehearsal"

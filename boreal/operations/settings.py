@@ -12,7 +12,8 @@ from boreal.local.cluster import ClusterConfig
 from boreal.local.fleet import ENGINE
 from boreal.operations.engine_choice import engine_of, first_postgres
 from boreal.operations.pausing import resumed
-from boreal.operations.prepare import UpOptions, former
+from boreal.operations.prepare import former
+from boreal.operations.up_options import UpOptions
 from boreal.rpc.generated import control_pb2
 
 

@@ -12,10 +12,10 @@ from typing import TypeVar
 
 from boreal.client.control import ControlClient, connect, if_reachable
 from boreal.client.upgrades import UNDER_WAY
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.engines import POSTGRES
 from boreal.engines.postgres.binaries import find_binaries
 from boreal.errors import BadUsage, ProcessFailed, UnknownCall, UnknownOutcome, Unreachable
-from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.local import fork_server, storage, warehouse
 from boreal.local.cluster import ClusterConfig, load, where_option
 from boreal.local.command_lines import command_line, is_instance, listed, ports_of
@@ -41,7 +41,7 @@ from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
 
 _T = TypeVar("_T")
 
-# How long a process may use no CPU while it is waited for (boreal.load_aware_timeout).
+# How long a process may use no CPU while it is waited for (boreal.concurrency.load_aware_timeout).
 CONTROL_BOUND_S = 30.0
 STORAGE_BOUND_S = 60.0
 VOLUME_BOUND_S = 180.0

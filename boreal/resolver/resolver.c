@@ -1,5 +1,5 @@
 /*
- * LD_PRELOAD library that resolves the host names of `boreal exec` (boreal/host_names.py).
+ * LD_PRELOAD library that resolves the host names of `boreal exec` (boreal/model/host_names.py).
  *
  * It asks the DNS server at 127.0.0.1, port BOREAL_DNS_PORT, and gives the C library the numeric
  * address in place of the name. Such a name never reaches the machine's resolver, also if that

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from typing import Final
 
-from boreal.sockets import notice_silence
+from boreal.system.sockets import notice_silence
 
 _CHUNK_BYTES: Final = 64 * 1024
 _MAX_IN_FLIGHT: Final = 256

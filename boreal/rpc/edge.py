@@ -26,11 +26,11 @@ from boreal.errors import (
     UnknownOutcome,
     Unreachable,
 )
-from boreal.memory import keep_freed
 from boreal.observability import logs
 from boreal.rpc.generated import common_pb2
 from boreal.rpc.identity import PEER_NAME, Identity
 from boreal.rpc.via import address_for, is_on_this_machine
+from boreal.system.memory import keep_freed
 from boreal.types import Epoch, Fork, RelationFork, VolumeId
 
 MAX_MESSAGE_BYTES = 8 * 1024 * 1024

@@ -1,4 +1,4 @@
-"""Listening and connecting for framed streams (boreal.frames): appends and page reads.
+"""Listening and connecting for framed streams (boreal.rpc.frames): appends and page reads.
 
 Between machines they use TCP with mutual TLS. Within one machine a Unix socket leads to the same
 listener, which saves time on every commit and page read. There, only peers of the same user are
@@ -21,7 +21,7 @@ from typing import Any, Final, NamedTuple, TypeVar, cast
 from boreal.rpc.edge import own_identity
 from boreal.rpc.identity import PEER_NAME
 from boreal.rpc.via import host_for
-from boreal.sockets import notice_silence
+from boreal.system.sockets import notice_silence
 
 _HANDSHAKE_S: Final = 5.0
 _SHUTDOWN_S: Final = 1.0
@@ -123,7 +123,7 @@ async def listen_unix(
 async def connect(protocol: Callable[[], _Protocol], host: str, port: int) -> _Protocol:
     """Connect by the Unix socket if possible, else by TCP. OSError if both fail.
 
-    The kernel closes the connection if the peer stops answering (boreal.sockets).
+    The kernel closes the connection if the peer stops answering (boreal.system.sockets).
     """
     loop = asyncio.get_running_loop()
     if (unix := connect_unix(host, port)) is not None:

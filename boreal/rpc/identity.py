@@ -4,7 +4,7 @@ Boreal's processes use mutual TLS. They check the authority and not the host, be
 move, so every peer certificate has the name PEER_NAME.
 
 Database clients see a second certificate, for servers only and without that name. PostgreSQL holds
-its key, which is therefore useless between processes. boreal/certificates.py issues both.
+its key, which is therefore useless between processes. boreal/security/certificates.py issues both.
 """
 
 from __future__ import annotations

@@ -19,8 +19,8 @@ from typing import Final, Generic, Protocol, TypeVar, cast
 from google.protobuf.message import Message
 
 from boreal.errors import OversizeRequest, UnknownOutcome
-from boreal.frames import FrameReader, frame
 from boreal.rpc import edge, framed_streams
+from boreal.rpc.frames import FrameReader, frame
 from boreal.rpc.generated import common_pb2
 
 _RESPONSE: Final = b"\0"

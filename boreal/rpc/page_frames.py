@@ -13,7 +13,7 @@ from functools import lru_cache
 
 from google.protobuf.message import DecodeError
 
-from boreal.frames import LENGTH
+from boreal.rpc.frames import LENGTH
 from boreal.rpc.generated.storage_pb2 import PageAnswer, PageImages
 from boreal.types import PAGE_BYTES
 

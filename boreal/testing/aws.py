@@ -1,4 +1,4 @@
-"""What boto3 needs to reach the AWS API of a throwaway cluster."""
+"""What boto3 needs to reach the AWS API of a throwaway cluster or clone."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Final
 
+from boreal.local import cluster
 from boreal.local.aws import environment
 from boreal.local.cluster import ClusterConfig
-from boreal.names import FIRST, MASTER_USER
+from boreal.names import DATABASES, FIRST, MASTER_USER
 from boreal.operations.aws import serve
 
 _SECRET: Final = "boreal-testing"  # noqa: S105 - its name
@@ -26,6 +27,17 @@ class AwsApi:
     cluster_arn: str
     secret_arn: str
     """The secret with the master user's name and password."""
+    database: str = ""
+    """The name of the test's own database, or of the cluster's default one."""
+
+    @property
+    def data_api_options(self) -> dict[str, str]:
+        """The keyword arguments that the Data API's calls, such as `execute_statement`, share."""
+        return {
+            "resourceArn": self.cluster_arn,
+            "secretArn": self.secret_arn,
+            "database": self.database,
+        }
 
     @property
     def client_options(self) -> dict[str, str]:
@@ -45,30 +57,39 @@ class AwsApi:
         )
 
 
-def start_api(config: ClusterConfig) -> AwsApi:
+def start_api(config: ClusterConfig, secret_name: str = _SECRET) -> AwsApi:
     """Start the fleet's AWS API, and store the master password in a secret. Idempotent."""
     from boreal.client.aws import AwsClient, AwsRefusal  # loads botocore
 
-    service = serve(config)
+    service = serve(cluster.load(config.fleet.directory))
     # A managed secret would replace the password, and so break the connection strings.
     login = json.dumps({"username": MASTER_USER, "password": config.password})
     with closing(AwsClient(service.environment(config.fleet.region))) as client:
-        (cluster,) = client.call("rds", "describe_db_clusters", DBClusterIdentifier=FIRST)[
-            "DBClusters"
-        ]
+        found = client.call("rds", "describe_db_clusters", DBClusterIdentifier=config.name or FIRST)
         try:
             secret = client.call(
-                "secretsmanager", "create_secret", Name=_SECRET, SecretString=login
+                "secretsmanager", "create_secret", Name=secret_name, SecretString=login
             )
         except AwsRefusal as refusal:
             if refusal.aws_code != "ResourceExistsException":
                 raise
-            secret = client.call("secretsmanager", "describe_secret", SecretId=_SECRET)
+            secret = client.call("secretsmanager", "describe_secret", SecretId=secret_name)
     return AwsApi(
         endpoint_url=client.url,
         access_key_id=service.access_key,
         secret_access_key=service.secret_key,
         region=client.region,
-        cluster_arn=cluster["DBClusterArn"],
+        cluster_arn=found["DBClusters"][0]["DBClusterArn"],
         secret_arn=secret["ARN"],
+        database=DATABASES[config.engine],
     )
+
+
+def delete_secret(first: ClusterConfig, name: str) -> None:
+    """Delete a secret of a running fleet for good, if it exists."""
+    from boreal.client.aws import AwsClient
+
+    with closing(AwsClient(serve(first).environment(first.fleet.region))) as client:
+        client.call(
+            "secretsmanager", "delete_secret", SecretId=name, ForceDeleteWithoutRecovery=True
+        )

@@ -10,21 +10,21 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Self
 
-from boreal import locales
-from boreal.capacity import CapacityRange
 from boreal.client.control import connect
-from boreal.engines import POSTGRES
+from boreal.engines import POSTGRES, locales
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.command_lines import check_name
 from boreal.local.ports import free_ports
 from boreal.local.processes import LocalProcesses
+from boreal.model.capacity import CapacityRange
 from boreal.names import DEFAULT_TIER
 from boreal.operations import current, instances, lifecycle, rehearsal
-from boreal.operations.prepare import UpOptions
 from boreal.operations.regions import links
 from boreal.operations.reporter import Silent
+from boreal.operations.up_options import UpOptions
 from boreal.testing.aws import AwsApi, start_api
+from boreal.testing.entries import create_clone
 from boreal.testing.rehearsal import Rehearsal
 from boreal.testing.workspace import Workspace
 
@@ -204,10 +204,9 @@ def cloned(data_dir: Path | None = None, source: str = "") -> Iterator[str]:
 
     `data_dir` is as for the `boreal` command, and that cluster must be up. BadUsage.
     """
+    fleet = data_dir or named_data_dir() or cluster.default_data_dir()
     with Workspace.create() as workspace:
-        yield workspace.clone(
-            data_dir or named_data_dir() or cluster.default_data_dir(), source
-        ).dsn
+        yield create_clone(workspace.directory, fleet, source).dsn
 
 
 def named_data_dir() -> Path | None:

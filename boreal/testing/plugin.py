@@ -1,24 +1,34 @@
-"""The pytest plugin's fixtures. Its options are in `boreal.pytest_options`."""
+"""The pytest plugin's fixtures. Its options are in `boreal.pytest_options`.
+
+A project may load this for every run. gRPC and botocore are therefore imported only by a fixture.
+"""
 
 from __future__ import annotations
 
 import hashlib
 from collections.abc import Generator, Iterator
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import pytest
 
 from boreal.errors import BadUsage
-from boreal.testing.cluster import named_data_dir
-from boreal.testing.run import Prepare, Run
 from boreal.testing.workspace import Workspace
 
+if TYPE_CHECKING:
+    from boreal.testing.aws import AwsApi
+    from boreal.testing.run import Prepare, Run
+
 _WORKSPACE: Final = pytest.StashKey[Workspace]()
-_RUN: Final = pytest.StashKey[Run]()
+_RUN: Final = pytest.StashKey["Run"]()
 _TEMPLATE_KEYS: Final = pytest.StashKey[dict[int, str]]()
 """By the id of a value of `boreal_prepare`. They are the same in all workers."""
 _WORKER_INPUT: Final = "boreal_workspace"
+_COMPETING_VARIABLES: Final = (
+    *("AWS_ENDPOINT_URL_RDS_DATA", "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS"),
+    *("AWS_SECURITY_TOKEN", "AWS_SESSION_TOKEN"),
+)
+"""With these, a call of the Data API would go elsewhere, or carry another key's token."""
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -51,12 +61,20 @@ def _workspace(config: pytest.Config) -> Workspace:
 
 
 def _run(config: pytest.Config) -> Run:
+    from boreal.testing.cluster import named_data_dir
+    from boreal.testing.requirements import Requirements
+    from boreal.testing.run import Run
+
     if _RUN not in config.stash:
         config.stash[_RUN] = Run(
             _workspace(config),
             data_dir=config.getoption("boreal_data_dir") or named_data_dir(),
             source=config.getoption("boreal_from"),
-            engine=config.getoption("boreal_engine"),
+            required=Requirements(
+                engine=config.getoption("boreal_engine"),
+                engine_version=config.getoption("boreal_engine_version"),
+                locale=config.getoption("boreal_locale"),
+            ),
         )
         config.add_cleanup(config.stash[_RUN].close)
     return config.stash[_RUN]
@@ -76,6 +94,19 @@ def boreal_database(pytestconfig: pytest.Config, boreal_prepare: Prepare) -> Ite
         raise BadUsage("boreal_prepare must be a fixture that returns a function of a DSN")
     with _run(pytestconfig).database(boreal_prepare, key) as dsn:
         yield dsn
+
+
+@pytest.fixture
+def boreal_aws(
+    pytestconfig: pytest.Config, boreal_database: str, monkeypatch: pytest.MonkeyPatch
+) -> AwsApi:
+    """The Data API's endpoint, keys and ARNs for `boreal_database`. It also sets `environment`."""
+    aws = _run(pytestconfig).aws(boreal_database)
+    for name in _COMPETING_VARIABLES:
+        monkeypatch.delenv(name, raising=False)
+    for name, value in aws.environment.items():
+        monkeypatch.setenv(name, value)
+    return aws
 
 
 @pytest.fixture

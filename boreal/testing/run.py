@@ -13,21 +13,24 @@ import secrets
 import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Final
+from urllib.parse import urlsplit
 
 from boreal.engines import MYSQL
 from boreal.errors import BadUsage, Failed
-from boreal.files import write_atomic
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs
 from boreal.local.data_dir import has_cluster
 from boreal.local.ports import free_ports
-from boreal.names import ENGINE_TITLES
 from boreal.operations import lifecycle
-from boreal.operations.prepare import UpOptions
+from boreal.operations.up_options import UpOptions
+from boreal.system.files import write_atomic
+from boreal.testing import entries
+from boreal.testing.aws import AwsApi
+from boreal.testing.requirements import Requirements
 from boreal.testing.template import TEMPLATE, Template, with_database
 from boreal.testing.workspace import Workspace
 
@@ -38,26 +41,28 @@ _CLONE_WAL_BYTES: Final = 128 * 1024 * 1024
 """Each of the six storage nodes holds this much, until the clone is replaced."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)
 class _Server:
     """A clone that has the template."""
 
     clone: ClusterConfig
     template: Template
     first_lsn: int
+    aws: AwsApi | None = None
+    """Set once a test has asked for the Data API."""
 
 
 class Run:
     """One process's part of a run. The workers of pytest-xdist share the workspace."""
 
     def __init__(
-        self, workspace: Workspace, *, data_dir: Path | None, source: str, engine: str | None
+        self, workspace: Workspace, *, data_dir: Path | None, source: str, required: Requirements
     ) -> None:
         """The arguments are the plugin's options."""
         self._workspace = workspace
         self._data_dir = data_dir
         self._source = source
-        self._engine = engine
+        self._required = required
         self._servers: dict[str, _Server] = {}
         """By the key of their preparation."""
 
@@ -73,7 +78,7 @@ class Run:
         try:
             yield clone.dsn
         finally:
-            self._workspace.drop(clone)
+            self._drop(clone)
 
     @contextmanager
     def database(self, prepare: Prepare, key: str) -> Iterator[str]:
@@ -92,7 +97,15 @@ class Run:
         finally:
             if not is_reusable:  # also after a failure, which must not fail all later tests
                 self._servers.pop(key).template.close()
-                self._workspace.drop(server.clone)
+                self._drop(server.clone)
+
+    def aws(self, dsn: str) -> AwsApi:
+        """The AWS API for a copy that `database` has yielded. The first call starts it."""
+        name = urlsplit(dsn).path.removeprefix("/")
+        (server,) = (x for x in self._servers.values() if with_database(x.clone.dsn, name) == dsn)
+        if server.aws is None:
+            server.aws = entries.serve_aws(self._workspace.directory, server.clone)
+        return replace(server.aws, database=name)
 
     def _start_server(self, key: str, prepare: Prepare) -> _Server:
         snapshot, failure = (
@@ -109,7 +122,7 @@ class Run:
                 except Exception as error:
                     write_atomic(failure, "".join(traceback.format_exception_only(error)))
                     raise
-                write_atomic(snapshot, self._workspace.snapshot(clone))
+                write_atomic(snapshot, entries.create_snapshot(self._workspace.directory, clone))
         is_cold = clone is None
         clone = clone or self._clone(snapshot.read_text())
         template = _connect(clone)
@@ -118,14 +131,16 @@ class Run:
         return _Server(clone=clone, template=template, first_lsn=template.lsn())
 
     def _clone(self, source: str) -> ClusterConfig:
-        clone = self._workspace.clone(self._fleet(), source)
-        if self._engine not in {None, clone.engine}:
-            self._workspace.drop(clone)
-            raise BadUsage(
-                f"--boreal-engine is {self._engine}, but the cluster to clone runs "
-                f"{ENGINE_TITLES[clone.engine]}; name another one with --boreal-from"
-            )
+        clone = entries.create_clone(self._workspace.directory, self._fleet(), source)
+        try:
+            self._required.check(clone)
+        except BadUsage:
+            self._drop(clone)
+            raise
         return clone
+
+    def _drop(self, clone: ClusterConfig) -> None:
+        entries.delete_entry(self._workspace.directory, clone.name)
 
     def _fleet(self) -> Path:
         """The fleet that was named, else the default one if it runs, else a throwaway one."""
@@ -141,16 +156,15 @@ class Run:
         if not has_cluster(fleet):
             return False
         first = cluster.load(fleet)
-        return control_plane_runs(first) and self._engine in {None, first.engine}
+        return control_plane_runs(first) and self._required.accepts_default_fleet(first)
 
     def _start_fleet(self) -> Path:
         fleet = self._workspace.fleet
         port, reader_port = (None, None) if has_cluster(fleet) else free_ports(2)
-        lifecycle.bring_up(
-            UpOptions(
-                data_dir=fleet, engine=self._engine, postgres_port=port, reader_port=reader_port
-            )
+        options = UpOptions(
+            data_dir=fleet, postgres_port=port, reader_port=reader_port, **asdict(self._required)
         )
+        lifecycle.bring_up(options)
         return fleet
 
     @contextmanager

@@ -3,6 +3,7 @@
     users      a FIFO, which every process that uses the workspace holds open for writing
     db/        a throwaway fleet, if one was started
     entries/   for each clone or snapshot, a link by its name to the directory of its fleet
+    *.secret   an empty file for each clone that has a secret of its name in the AWS API
 
 A watchdog reads the FIFO. However the users end, the kernel closes it, and the watchdog deletes
 what is left. It is a shell until then, so it costs no imports and no memory.
@@ -10,9 +11,7 @@ what is left. It is a shell until then, so it costs no imports and no memory.
 
 from __future__ import annotations
 
-import asyncio
 import os
-import secrets
 import shutil
 import subprocess
 import sys
@@ -20,14 +19,6 @@ import tempfile
 from pathlib import Path
 from typing import Final, Self
 
-from boreal.client.control import connect
-from boreal.client.recovery_target import RecoveryTarget
-from boreal.local import cluster
-from boreal.local.cluster import ClusterConfig
-from boreal.local.data_dir import has_cluster
-from boreal.operations import clusters, lifecycle
-from boreal.operations.reporter import Silent
-from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal_launcher import AS_MODULE
 
 _USERS: Final = "users"
@@ -87,58 +78,25 @@ class Workspace:
         """Where its throwaway fleet is, or would be."""
         return _fleet(self.directory)
 
-    def clone(self, fleet: Path, source: str) -> ClusterConfig:
-        """Clone a cluster or a snapshot of a running fleet; return when it serves SQL. BadUsage."""
-        first = cluster.load(fleet.absolute())
-        clusters.check_running(first)
-        spec = self._record(first, source)
-        clusters.create(first, spec, None, 0, Silent())
-        return cluster.load(cluster.directory_of(first.fleet.directory, spec.name))
-
-    def snapshot(self, of: ClusterConfig) -> str:
-        """Take a snapshot of a clone, and return its name."""
-        spec = self._record(of, of.name)
-        asyncio.run(clusters.snapshot(cluster.load(of.fleet.directory), spec))
-        return spec.name
-
-    def drop(self, clone: ClusterConfig) -> None:
-        """Drop a clone before the workspace ends."""
-        _drop(self.directory / _ENTRIES / clone.name)
-
-    def _record(self, config: ClusterConfig, source: str) -> ClusterSpec:
-        """Name a new entry. It is recorded before it exists, so that no kill can lose it."""
-        spec = clusters.new_spec(f"test-{secrets.token_hex(4)}", source, RecoveryTarget())
-        (self.directory / _ENTRIES / spec.name).symlink_to(config.fleet.directory)
-        return spec
-
 
 def delete(directory: Path) -> None:
     """Delete a workspace with its fleet, and its clones and snapshots in other fleets."""
-    fleet = _fleet(directory)
-    if fleet.exists():
-        lifecycle.discard(fleet)
-    for link in list((directory / _ENTRIES).glob("*")):
-        if link.readlink() != fleet:
-            _drop(link)
+    fleet, links = _fleet(directory), list((directory / _ENTRIES).glob("*"))
+    if fleet.exists() or links:
+        # They load gRPC, and pytest-xdist makes a workspace also for a run that uses no fixture.
+        from boreal.operations import lifecycle
+        from boreal.testing.entries import delete_entry
+
+        if fleet.exists():
+            lifecycle.discard(fleet)
+        for link in links:
+            if link.readlink() != fleet:
+                delete_entry(directory, link.name)
     shutil.rmtree(directory)
 
 
 def _fleet(directory: Path) -> Path:
     return directory / "db"  # short, because the paths of its Unix sockets are limited
-
-
-def _drop(link: Path) -> None:
-    async def drop_if_made(first: ClusterConfig) -> None:
-        clusters.check_running(first)
-        async with connect(first) as control:
-            entry = await control.catalog.find(link.name)
-            if entry is not None:
-                await control.catalog.delete(link.name, uid=entry.spec.uid)
-                await control.catalog.wait_deleted(entry.spec)
-
-    if has_cluster(fleet := link.readlink()):
-        asyncio.run(drop_if_made(cluster.load(fleet)))
-    link.unlink()
 
 
 if __name__ == "__main__":

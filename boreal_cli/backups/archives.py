@@ -15,7 +15,6 @@ from boreal.archive.store import Store
 from boreal.archive.url import parse_url
 from boreal.archive.verify import verify
 from boreal.client.control import ControlClient, Place, connect, of_control_plane
-from boreal.encryption import Keys, parse_key
 from boreal.errors import BadUsage
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs
@@ -23,6 +22,7 @@ from boreal.local.master_key import keys_of
 from boreal.local.replicator import url_of
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.rpc.generated.replicator_pb2 import ArchiveAccess, BackupListing, Verification
+from boreal.security.encryption import Keys, parse_key
 
 
 class Backups(Protocol):

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Final
 
 from boreal.client.control import Place, connect, of_control_plane
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BadUsage, CorruptData, NotNow, UnknownOutcome
-from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.local.cluster import ClusterConfig
 from boreal.operations.printable import printable
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec

@@ -10,7 +10,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from boreal.capacity import CapacityRange
 from boreal.client.backups import restore_spec
 from boreal.client.capacity import range_of, set_range
 from boreal.client.control import ControlClient, Place, connect, of_control_plane
@@ -23,14 +22,15 @@ from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import control_plane_runs
 from boreal.local.master_key import keys_of
 from boreal.local.replicator import has_local_archive, url_of
+from boreal.model.capacity import CapacityRange
 from boreal.names import FIRST, check_name
 from boreal.operations import clusters
 from boreal.operations.interrupt import interrupt_on_termination, on_interrupt
 from boreal.operations.lifecycle import bring_up
-from boreal.operations.prepare import UpOptions
 from boreal.operations.printable import printable
 from boreal.operations.reporter import Reporter, Silent
 from boreal.operations.retention import default_retention
+from boreal.operations.up_options import UpOptions
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
 from boreal.rpc.generated.replicator_pb2 import ArchiveAccess, Backup, BackupListing
 from boreal.types import format_lsn

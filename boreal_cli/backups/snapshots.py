@@ -6,8 +6,8 @@ import asyncio
 from typing import Final
 
 from boreal.client.control import Place, connect
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import Failed
-from boreal.load_aware_timeout import stretched_s
 from boreal.operations.printable import printable
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
 

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 
 import click
 
-from boreal.capacity import CapacityRange
 from boreal.engines import MYSQL, POSTGRES, majors
 from boreal.engines.versions import chosen_build, chosen_major
 from boreal.errors import BadUsage
@@ -17,6 +16,7 @@ from boreal.migration.destination import Destination
 from boreal.migration.kinds import checked_source
 from boreal.migration.record import Stage
 from boreal.migration.source import LiveSource, Method, Severity
+from boreal.model.capacity import CapacityRange
 from boreal_cli.common import agrees
 from boreal_cli.imports import view
 from boreal_cli.summary import Terminal

@@ -15,10 +15,10 @@ from boreal.errors import BadUsage
 from boreal.local import cluster, ports, regions
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs
+from boreal.model.regions import check_region
 from boreal.operations.printable import printable
 from boreal.operations.regions import links
 from boreal.operations.reporter import Reporter
-from boreal.regions import check_region
 from boreal.rpc.generated.regions_pb2 import Link
 
 _LARGEST_BYTES: Final = 65_536

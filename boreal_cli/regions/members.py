@@ -12,6 +12,7 @@ from boreal.local import cluster
 from boreal.local.builds import installation_for
 from boreal.local.cluster import ClusterConfig
 from boreal.local.master_key import ensure_master_key
+from boreal.model.regions import SAME_REGION, default_name, display_name, display_region
 from boreal.names import FIRST, check_name, connection_string
 from boreal.operations import clusters
 from boreal.operations.engine_choice import check_prerequisites
@@ -19,7 +20,6 @@ from boreal.operations.interrupt import on_interrupt
 from boreal.operations.printable import printable
 from boreal.operations.regions import following, links
 from boreal.operations.reporter import Reporter
-from boreal.regions import SAME_REGION, default_name, display_name, display_region
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, ClusterState, Origin
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, GlobalClusterState, Member
 from boreal_cli.remote.addresses import cluster_address

@@ -8,7 +8,7 @@ import click
 
 from boreal.client.durations import parse_seconds
 from boreal.errors import BadUsage
-from boreal.regions import check_region
+from boreal.model.regions import check_region
 
 _LONGEST_ROUND_TRIP_MS: Final = 2000
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from boreal.client.control import RemoteCluster, connect, of_control_plane
 from boreal.errors import BadUsage
-from boreal.identifiers import get_instance
+from boreal.model.identifiers import get_instance
 from boreal.names import HOST, PUBLISHED_PORT
 from boreal.operations.current import NOT_A_MEMBER
 from boreal.operations.regions.membership import is_secondary

@@ -15,8 +15,8 @@ import click
 
 from boreal.client.control import ControlClient, RemoteCluster, connect
 from boreal.errors import BadUsage
-from boreal.identifiers import find_instance
 from boreal.local import aws
+from boreal.model.identifiers import find_instance
 from boreal.names import CONTROL, ENDPOINTS, FIRST, HOST, REPLICATOR, WAREHOUSE
 from boreal_cli.remote.addresses import entry_of
 

@@ -10,8 +10,8 @@ from typing import Final
 
 from boreal.client.control import ControlClient, Place, if_reachable, of_control_plane
 from boreal.client.storage import listed_nodes
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import BadUsage, NotNow, UnknownCall
-from boreal.load_aware_timeout import stretched_s
 from boreal.rpc.generated.fleet_pb2 import ListNodesResponse, NodeSummary
 
 _POLL_S: Final = 0.25

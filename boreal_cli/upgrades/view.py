@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import Any
 
-from boreal.maintenance import DEFAULT_WINDOW
+from boreal.model.maintenance import DEFAULT_WINDOW
 from boreal.operations.printable import printable
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, Upgrade
 

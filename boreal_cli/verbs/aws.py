@@ -9,10 +9,10 @@ from pathlib import Path
 import click
 
 from boreal.errors import BadUsage
-from boreal.files import write_atomic
 from boreal.local import aws, cluster
+from boreal.model.regions import DEFAULT_REGION, check_region
 from boreal.names import SERVICE_ENDPOINTS
-from boreal.regions import DEFAULT_REGION, check_region
+from boreal.system.files import write_atomic
 from boreal_cli.common import data_dir_option
 
 _STRICT = (
@@ -48,7 +48,7 @@ def aws_env(data_dir: Path, strict: bool | None, others: str | None) -> None:
     The first call starts the service; from then on `boreal up` does. The same variables serve the
     linked fleets on this machine: choose one with AWS's --region.
     """
-    from boreal import locales
+    from boreal.engines import locales
     from boreal.local.command_lines import control_plane_runs
     from boreal.operations.aws import serve
 

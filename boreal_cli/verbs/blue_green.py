@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from boreal.capacity import CapacityRange
 from boreal.client.durations import Timeout
+from boreal.model.capacity import CapacityRange
 from boreal_cli.capacity_options import capacity_option
 from boreal_cli.common import ListByDefault, cluster_option, data_dir_option, not_empty, place_of
 from boreal_cli.table import room, show

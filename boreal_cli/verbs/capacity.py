@@ -6,9 +6,9 @@ from pathlib import Path
 
 import click
 
-from boreal.capacity import CapacityRange
 from boreal.client.durations import Duration
 from boreal.errors import BadUsage
+from boreal.model.capacity import CapacityRange
 from boreal_cli.capacity_options import parse_instance_capacity
 from boreal_cli.common import cluster_option, not_empty, place_of
 

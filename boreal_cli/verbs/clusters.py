@@ -6,11 +6,11 @@ from pathlib import Path
 
 import click
 
-from boreal.capacity import CapacityRange
 from boreal.client.durations import Duration
 from boreal.client.recovery_target import FORMS, RecoveryTarget, When
 from boreal.engines import POSTGRES
 from boreal.errors import BadUsage
+from boreal.model.capacity import CapacityRange
 from boreal.names import ENGINE_TITLES
 from boreal_cli.backup_options import ArchiveUrl, RetentionDays, master_key_option, retention_option
 from boreal_cli.capacity_options import capacity_option

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from boreal.errors import BadUsage
-from boreal.extras import install_command, wait_for_installation
+from boreal.installation.extras import install_command, wait_for_installation
 from boreal.names import HOST
 from boreal_cli.common import GlobalOptions, data_dir_option, not_empty, on_command_line, place_of
 

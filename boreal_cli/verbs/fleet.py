@@ -6,13 +6,14 @@ from pathlib import Path
 
 import click
 
-from boreal.capacity import CapacityRange
 from boreal.client.durations import Duration, Timeout
 from boreal.engines import majors
 from boreal.engines.mysql.installation import MYSQL_HELP, MYSQL_VARIABLE
 from boreal.engines.postgres.installation import POSTGRES_HELP, SYSTEM
 from boreal.errors import BadUsage
 from boreal.local import cluster
+from boreal.model.capacity import CapacityRange
+from boreal.model.regions import DEFAULT_REGION
 from boreal.names import (
     DEFAULT_RETENTION_DAYS,
     ENGINE_TITLES,
@@ -20,7 +21,6 @@ from boreal.names import (
     MAX_LOCAL_STORAGE_NODES,
     ZONES,
 )
-from boreal.regions import DEFAULT_REGION
 from boreal_cli.backup_options import ArchiveUrl, RetentionDays
 from boreal_cli.capacity_options import capacity_option
 from boreal_cli.common import agrees, cluster_option, data_dir_option, not_empty, was_named
@@ -269,7 +269,8 @@ def up(
     from boreal.engines import lookup
     from boreal.operations.engine_choice import engine_of
     from boreal.operations.lifecycle import bring_up
-    from boreal.operations.prepare import UpOptions, former
+    from boreal.operations.prepare import former
+    from boreal.operations.up_options import UpOptions
     from boreal_cli import init_scripts
     from boreal_cli.summary import Terminal, card
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import click
 
-from boreal.capacity import CapacityRange
 from boreal.client.durations import Duration
 from boreal.errors import BadUsage
+from boreal.model.capacity import CapacityRange
 from boreal.names import ENGINE_TITLES, ENVIRONMENT_PREFIX, check_name
 from boreal_cli.backup_options import retention_option
 from boreal_cli.capacity_options import capacity_option

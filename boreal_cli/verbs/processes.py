@@ -221,7 +221,7 @@ def certificates(directory: Path, names: tuple[str, ...], server_names: tuple[st
     it: it makes members of the cluster, and is needed only where something is made.
     DIRECTORY/ca.crt is for clients, as their sslrootcert.
     """
-    from boreal.certificates import LOCAL_NAMES, issue
+    from boreal.security.certificates import LOCAL_NAMES, issue
 
     made = issue(directory, names, server_names=(*LOCAL_NAMES, *server_names))
     kept = [name for name in names if name not in made]

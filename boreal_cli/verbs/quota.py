@@ -25,8 +25,8 @@ def quota(data_dir: Path, clusters: int | None, snapshots: int | None, as_json: 
     import asyncio
     import json
 
-    from boreal import quotas
     from boreal.client.control import connect, of_control_plane
+    from boreal.model import quotas
     from boreal.rpc.generated.catalog_pb2 import Quotas
 
     place, chosen = place_of(data_dir), Quotas(clusters=clusters or 0, snapshots=snapshots or 0)

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import click
 
-from boreal.capacity import CapacityRange
 from boreal.errors import BadUsage
 from boreal.local import cluster
+from boreal.model.capacity import CapacityRange
+from boreal.model.regions import display_name, display_region
 from boreal.names import FIRST, MAX_INSTANCES
-from boreal.regions import display_name, display_region
 from boreal_cli.capacity_options import capacity_option
 from boreal_cli.common import Verbs, agrees, data_dir_option, not_empty, place_of
 from boreal_cli.regions.options import region_name, round_trip_option

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import click
 
-from boreal.capacity import CapacityRange
 from boreal.local import cluster
 from boreal.local.exposure import EVERY_INTERFACE, Exposure
+from boreal.model.capacity import CapacityRange
 from boreal.names import ENVIRONMENT_PREFIX, HOST
 from boreal_cli.capacity_options import capacity_option
 from boreal_cli.common import data_dir_option
@@ -101,8 +101,8 @@ def serve(
     $BOREAL_MASTER_PASSWORD, or $BOREAL_ACCESS_KEY_ID and $BOREAL_SECRET_ACCESS_KEY, are set.
     """
     from boreal.operations.given_secrets import access_key, master_password
-    from boreal.operations.prepare import UpOptions
     from boreal.operations.rehearsal import Rehearsal
+    from boreal.operations.up_options import UpOptions
     from boreal_cli.foreground import ServicePorts, run
 
     options = UpOptions(

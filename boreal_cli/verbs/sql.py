@@ -17,7 +17,7 @@ from boreal.local.exposure import Exposure
 from boreal.local.process_record import ProcessState, look
 from boreal.names import DATABASES, ENGINE_TITLES, HOST, MASTER_USER
 from boreal.operations import current
-from boreal.syscalls import memfd_create
+from boreal.system.syscalls import memfd_create
 from boreal_cli.common import cluster_option, remote_place
 from boreal_cli.login import Login
 

@@ -10,11 +10,11 @@ from typing import Final
 
 import click
 
+from boreal.archive.iceberg_url import FORMS, check_iceberg_url, is_iceberg_url
 from boreal.client.integrations import FAILED, SYNCED, Integration, Table
 from boreal.client.warehouse import DEFAULT_WORKGROUP, quoted
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BadUsage, Failed, NotNow
-from boreal.iceberg_url import FORMS, check_iceberg_url, is_iceberg_url
-from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.operations.interrupt import on_interrupt
 from boreal.operations.printable import printable
 from boreal_cli.backups.progress import progress_bar

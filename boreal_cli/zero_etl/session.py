@@ -11,7 +11,7 @@ from boreal.client.control import Place
 from boreal.client.integrations import Integration, Integrations
 from boreal.client.warehouse import Warehouse
 from boreal.errors import BadUsage, BorealError
-from boreal.extras import wait_for_installation
+from boreal.installation.extras import wait_for_installation
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.warehouse import check_control_plane
 from boreal.operations.aws import environment

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from boreal.engines import POSTGRES
-from boreal.identifiers import identifier_of
+from boreal.model.identifiers import identifier_of
 from boreal.names import ENGINE_TITLES, FIRST
 from boreal.quorum import SIX_WAY
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterState

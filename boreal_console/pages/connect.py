@@ -9,8 +9,8 @@ from urllib.parse import quote, urlsplit
 
 from boreal.client.capacity import range_of
 from boreal.engines import MYSQL, POSTGRES
-from boreal.identifiers import identifier_of, zone_of
-from boreal.maintenance import DEFAULT_WINDOW
+from boreal.model.identifiers import identifier_of, zone_of
+from boreal.model.maintenance import DEFAULT_WINDOW
 from boreal.names import (
     DATABASES,
     ENGINE_TITLES,

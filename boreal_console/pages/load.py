@@ -10,7 +10,7 @@ from boreal.client import insights
 from boreal.client.aws import AwsClient
 from boreal.client.durations import format_seconds
 from boreal.client.insights import Ranked, Report, Target
-from boreal.identifiers import find_instance, identifier_of
+from boreal.model.identifiers import find_instance, identifier_of
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.rpc.generated.control_pb2 import Event
 from boreal_console import failovers

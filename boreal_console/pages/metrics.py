@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from itertools import cycle
 from typing import Final
 
-from boreal.capacity import CapacityRange
 from boreal.client.aws import AwsClient
 from boreal.client.capacity import range_of
-from boreal.identifiers import identifier_of
+from boreal.model.capacity import CapacityRange
+from boreal.model.identifiers import identifier_of
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal_console import alarms, cloudwatch, failovers
 from boreal_console.charts import LINE_COLORS, Series, chart, legend

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from boreal.capacity import CapacityRange
 from boreal.client.capacity import range_of
+from boreal.model.capacity import CapacityRange
 from boreal.names import FIRST, ZONE_NAMES
 from boreal.quorum import SIX_WAY
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec

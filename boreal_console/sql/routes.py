@@ -16,9 +16,9 @@ from urllib.parse import urlsplit
 from boreal.client.control import command_identity
 from boreal.engines import MYSQL, POSTGRES
 from boreal.errors import BadUsage, BorealError
-from boreal.identifiers import identifier_of
 from boreal.local.cluster import POSTGRES_PORT, ClusterConfig
-from boreal.loopback import Hosts
+from boreal.model.identifiers import identifier_of
+from boreal.model.loopback import Hosts
 from boreal.names import DATABASES, FIRST, MASTER_USER
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal_console.commands import AwsCommand, boreal, option

@@ -24,9 +24,9 @@ from typing import ClassVar
 
 from prometheus_client import Metric
 
-from boreal.capacity import CapacityRange
 from boreal.engines import lookup
 from boreal.errors import BadUsage
+from boreal.model.capacity import CapacityRange
 from boreal.rpc.generated import compute_pb2, replicator_pb2
 from boreal.types import Lsn, NodeName, VolumeId
 from compute_node.cluster_view import ClusterView

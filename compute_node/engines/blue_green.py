@@ -13,8 +13,8 @@ from contextlib import aclosing
 from typing import ClassVar, Final, NoReturn
 
 from boreal.comparison.server import Pair, Server
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BorealError, Failed, MalformedRequest, NotNow
-from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.observability import logs
 from boreal.rpc.generated.compute_pb2 import BlueContents, BlueGreenRequest, BlueGreenResponse
 from compute_node.engines.blue_green_comparison import ComparedEngine, Comparison, read_changed

@@ -20,8 +20,8 @@ from typing import Final
 from boreal.comparison.all_tables import Progress, compare_tables, not_compared
 from boreal.comparison.server import Pair, Server, Table
 from boreal.comparison.table import Result, Verdict
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import BadUsage, BorealError, Failed, NotNow
-from boreal.load_aware_timeout import stretched_s
 from boreal.rpc.generated.compute_pb2 import BlueContents, BlueGreenResponse, TableComparison
 
 _POLL_S: Final = 1.0

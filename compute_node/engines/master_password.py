@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import NoReturn
 
-from boreal.tasks import Spawn
+from boreal.concurrency.tasks import Spawn
 from compute_node.incarnation import Incarnation
 from compute_node.orders import ClusterIdentity, Orders
 

@@ -16,10 +16,10 @@ from contextlib import suppress
 from pathlib import Path, PurePosixPath
 from typing import Final
 
-from boreal import cached_files
-from boreal.accounts import Account
 from boreal.engines.downloads import cached_download
 from boreal.observability import logs
+from boreal.system import cached_files
+from boreal.system.accounts import Account
 
 if sys.version_info >= (3, 14):
     from compression import zstd

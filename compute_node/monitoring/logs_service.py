@@ -12,9 +12,9 @@ from typing import Any, Final
 
 from grpc import aio
 
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import BadUsage
 from boreal.rpc.generated import logs_pb2, logs_pb2_grpc
-from boreal.waiting import until_beat_s
 from compute_node.monitoring import os_metrics
 from compute_node.server_logs import POLL_S, Piece, ServerLog, Tail, directory_id
 from compute_node.usage import UsageMeter

@@ -8,9 +8,9 @@ import uuid
 from pathlib import Path
 from typing import Final
 
-from boreal.files import write_atomic
 from boreal.observability import logs
 from boreal.rpc.generated import metrics_pb2
+from boreal.system.files import write_atomic
 from compute_node.metrics import IoCounts
 from compute_node.scaling.scaler import CapacityTime
 

@@ -10,8 +10,8 @@ from typing import Any, Final
 from grpc import aio
 from prometheus_client import Metric
 
-from boreal.capacity import size_of
 from boreal.errors import NotNow
+from boreal.model.capacity import size_of
 from boreal.rpc.generated import compute_pb2, metrics_pb2_grpc
 from boreal.rpc.generated.metrics_pb2 import MetricsReading, ReadMetricsRequest
 from boreal.types import Lsn

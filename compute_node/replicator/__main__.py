@@ -16,12 +16,12 @@ import uvloop
 from grpc import aio
 
 from boreal.archive.url import check_url
+from boreal.concurrency.tasks import task_group
 from boreal.errors import BadUsage, BorealError
-from boreal.key_options import key_options, keys_of
+from boreal.model.regions import SAME_REGION
 from boreal.names import ENVIRONMENT_PREFIX, HOST, REPLICATOR
 from boreal.observability import logs
 from boreal.observability.metrics import served
-from boreal.regions import SAME_REGION
 from boreal.rpc.edge import listen, make_server, open_channel, stop_server
 from boreal.rpc.foreign import caller
 from boreal.rpc.generated import (
@@ -32,7 +32,7 @@ from boreal.rpc.generated import (
 )
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
-from boreal.tasks import task_group
+from boreal.security.key_options import key_options, keys_of
 from compute_node.replicator.backups import Backups
 from compute_node.replicator.config import ARCHIVE_TIMEOUT_S, ReplicatorConfig
 from compute_node.replicator.context import Context

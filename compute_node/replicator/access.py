@@ -5,10 +5,10 @@ from __future__ import annotations
 from boreal.archive.objects import Archive
 from boreal.archive.store import Store
 from boreal.archive.url import check_url
-from boreal.encryption import Keys
 from boreal.errors import NotNow
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.replicator_pb2 import ArchiveAccess
+from boreal.security.encryption import Keys
 from compute_node.replicator.config import ReplicatorConfig
 
 _MAX_GRANTS = 64

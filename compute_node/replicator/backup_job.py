@@ -12,6 +12,7 @@ from typing import Final, NoReturn
 from boreal.archive.listing import backup_of
 from boreal.archive.maintenance import end_backup
 from boreal.archive.writer import BackupWriter
+from boreal.concurrency.tasks import TaskGroup, cause_of
 from boreal.errors import (
     ArchiveUnavailable,
     BadUsage,
@@ -23,7 +24,6 @@ from boreal.errors import (
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import BackupState, ClusterSpec
 from boreal.rpc.generated.replicator_pb2 import Backup, BackupReport, BackupTask
-from boreal.tasks import TaskGroup, cause_of
 from boreal.types import Lsn
 from compute_node.replicator.context import Context
 from compute_node.replicator.history_check import has_wal

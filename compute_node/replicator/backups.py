@@ -11,6 +11,7 @@ from typing import Final, NoReturn
 from boreal.archive import maintenance
 from boreal.archive.listing import list_backups
 from boreal.archive.retention import expiring_us
+from boreal.concurrency.tasks import TaskGroup, cause_of
 from boreal.errors import BadUsage, BorealError, NotNow
 from boreal.observability import logs
 from boreal.rpc.edge import calling
@@ -23,7 +24,6 @@ from boreal.rpc.generated.replicator_pb2 import (
     BackupReport,
     BackupTask,
 )
-from boreal.tasks import TaskGroup, cause_of
 from compute_node.replicator.backup_job import BackupJob
 from compute_node.replicator.context import Context
 from compute_node.replicator.uploads import Uploads, now_us

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from boreal.archive.url import directory_url
-from boreal.encryption import Keys
+from boreal.security.encryption import Keys
 
 ARCHIVE_TIMEOUT_S = 30.0
 

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
-from boreal.former_majors import engine_of_volume
+from boreal.model.former_majors import engine_of_volume
 from boreal.quorum import epoch_of
 from boreal.rpc.generated import control_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec

@@ -6,11 +6,11 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, NoReturn, TypeVar
 
+from boreal.concurrency.tasks import Backoff
 from boreal.errors import BorealError, DiskFull, Failed
 from boreal.observability import logs
 from boreal.rpc.edge import calling, volume_ref
 from boreal.rpc.generated import control_pb2
-from boreal.tasks import Backoff
 from compute_node.replicator.replica_job import ReplicaJob
 from compute_node.replicator.replica_volume import ReplicaVolume
 

@@ -14,8 +14,8 @@ import grpc
 from grpc import aio
 
 from boreal.errors import BadUsage, UnknownOutcome, Unreachable
+from boreal.model.regions import member_region
 from boreal.observability import logs
-from boreal.regions import member_region
 from boreal.rpc.delay import delayed
 from boreal.rpc.edge import Keepalive, calling, own_identity
 from boreal.rpc.foreign import is_authority, open_foreign_channel

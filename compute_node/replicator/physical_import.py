@@ -12,13 +12,13 @@ from collections.abc import AsyncIterator
 from contextlib import aclosing
 from typing import NoReturn
 
+from boreal.concurrency.tasks import TaskGroup
+from boreal.concurrency.threads import in_thread
 from boreal.engines import POSTGRES
 from boreal.errors import BorealError, Failed, Internal, NotNow, Unreachable
 from boreal.names import IMPORT_INTERRUPTED, IMPORT_NEEDS_SOURCE
 from boreal.rpc.edge import calling, volume_ref
 from boreal.rpc.generated import control_pb2
-from boreal.tasks import TaskGroup
-from boreal.threads import in_thread
 from boreal.types import Lsn, format_lsn, record_end_before, wal_segment_start
 from compute_node.engines import engine_named
 from compute_node.engines.physical_source import BaseBackup, PhysicalSource, WalStart

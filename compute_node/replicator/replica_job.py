@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
+from boreal.concurrency.tasks import Backoff, cause_of
 from boreal.observability import logs
 from boreal.rpc.generated import catalog_pb2, replicator_pb2
-from boreal.tasks import Backoff, cause_of
 from compute_node.replicator.context import Context
 
 _FIRST_RETRY_S = 0.5

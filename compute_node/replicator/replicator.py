@@ -6,11 +6,11 @@ import asyncio
 import os
 from typing import NoReturn
 
+from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import BorealError
 from boreal.observability import logs
 from boreal.rpc.edge import calling, own_identity
 from boreal.rpc.generated import control_pb2, replicator_pb2
-from boreal.tasks import TaskGroup
 from compute_node.replicator import sources
 from compute_node.replicator.backups import Backups
 from compute_node.replicator.context import Context

@@ -12,11 +12,11 @@ from typing import Final
 
 from boreal import engines
 from boreal.archive.reader import BackupReader, StoredBundle
+from boreal.concurrency.tasks import Stopwatch, task_group
 from boreal.errors import BadUsage
 from boreal.observability import logs
 from boreal.rpc.edge import fork_from_wire
 from boreal.rpc.generated import catalog_pb2, control_pb2
-from boreal.tasks import Stopwatch, task_group
 from boreal.types import BlockNumber, Lsn, format_lsn
 from compute_node.replicator import fill_steps
 from compute_node.replicator.replica_job import ReplicaJob

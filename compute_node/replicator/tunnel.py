@@ -18,7 +18,7 @@ from boreal.rpc.generated.region_port_pb2 import TunnelFrame
 from boreal.rpc.generated.region_port_pb2_grpc import RegionPortStub
 from boreal.rpc.tunnel import FRAME_BYTES, exchange
 from boreal.rpc.via import host_for
-from boreal.sockets import tune_relayed
+from boreal.system.sockets import tune_relayed
 from compute_node.replicator.links import Lane, Links
 
 _CONNECT_S: Final = 5.0

@@ -13,9 +13,9 @@ from functools import partial
 from typing import Final
 
 from boreal.archive.writer import BackupWriter
+from boreal.concurrency.tasks import cause_of, task_group
 from boreal.errors import BelowLogStart, BorealError, NoBundle
 from boreal.observability import logs
-from boreal.tasks import cause_of, task_group
 from boreal.types import WAL_SEGMENT_BYTES, Lsn, format_lsn, record_end_before, wal_segment_start
 from compute_node.replicator.history_check import has_wal
 from compute_node.replicator.uploads import Uploads, now_us

@@ -20,8 +20,8 @@ from boreal.engines.wal_tail import tail_starts
 from boreal.errors import BelowLogStart, BorealError, NoBundle, NotNow, StaleEpoch
 from boreal.quorum import SIX_WAY, SegmentState
 from boreal.rpc.generated import storage_pb2
+from boreal.system.wall_clock import newest_reading_us
 from boreal.types import PAGE_BYTES, Epoch, InstanceName, Lsn, NodeName, format_lsn
-from boreal.wall_clock import newest_reading_us
 from compute_node.storage.client import VolumeEpoch, manifest_to_wire
 from compute_node.storage.kept_point import KeptPoint
 from compute_node.storage.log_view import LogView, view_log

@@ -11,7 +11,7 @@ from bisect import bisect_left
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
-from boreal.capacity import MAX_ACU, STEP_ACU, CapacityRange, size_of
+from boreal.model.capacity import MAX_ACU, STEP_ACU, CapacityRange, size_of
 from compute_node.scaling.resources import MemoryUse, cache_share_bytes
 
 _FAST_S, _SLOW_S = 1.0, 10.0

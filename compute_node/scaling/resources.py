@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from boreal.capacity import STEP_ACU, size_of
-from boreal.instance_size import Size
+from boreal.model.capacity import STEP_ACU, size_of
+from boreal.model.instance_size import Size
 
 _MIB: Final = 1024 * 1024
 _LEAST_CACHE_MIB: Final = 128

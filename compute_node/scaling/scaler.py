@@ -24,12 +24,12 @@ from typing import Final, NamedTuple, NoReturn
 
 from prometheus_client import Metric
 
-from boreal.capacity import size_of
-from boreal.instance_size import Size, read_size
-from boreal.memory import memory_limit_bytes
+from boreal.concurrency.waiting import until_beat_s
+from boreal.model.capacity import size_of
+from boreal.model.instance_size import Size, read_size
 from boreal.observability import logs
 from boreal.observability.metrics import counter, gauge
-from boreal.waiting import until_beat_s
+from boreal.system.memory import memory_limit_bytes
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig
 from compute_node.scaling.controller import Policy, Reading, State, decide

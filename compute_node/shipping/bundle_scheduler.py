@@ -6,10 +6,10 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import NoReturn, Protocol
 
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import BorealError, Internal, StaleEpoch
 from boreal.observability import logs
 from boreal.types import Lsn, format_lsn
-from boreal.waiting import until_beat_s
 from compute_node.shipping.shipper import Shipper
 from compute_node.storage.volume_client import BundlePut, VolumeClient
 

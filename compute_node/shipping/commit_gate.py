@@ -13,8 +13,8 @@ from collections import deque
 from collections.abc import Callable, Collection
 from typing import Final
 
+from boreal.model.regions import RPO_SETTING
 from boreal.observability import logs
-from boreal.regions import RPO_SETTING
 from boreal.types import Lsn, format_lsn
 
 _MIN_SPACING_S: Final = 0.02

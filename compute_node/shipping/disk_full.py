@@ -11,9 +11,9 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, NoReturn, Protocol
 
+from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import BorealError, StaleEpoch
 from boreal.observability import logs
-from boreal.tasks import TaskGroup
 from boreal.types import KEPT_BUNDLES, Lsn, format_lsn
 from compute_node.shipping.bundle_scheduler import BundleScheduler
 from compute_node.shipping.shipper import Shipper

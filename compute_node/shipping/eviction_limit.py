@@ -8,7 +8,7 @@ from time import monotonic
 from typing import Final
 
 from boreal.errors import BorealError
-from boreal.eviction import default_limit_bytes
+from boreal.model.eviction import default_limit_bytes
 from boreal.observability import logs
 from compute_node.shipping.read_point import servable
 from compute_node.storage.volume_client import VolumeClient
@@ -27,7 +27,7 @@ class EvictionLimit:
         self._database_bytes = 0
         self._measured_at = -math.inf
         self.setting_mib = 0
-        """`boreal.eviction.EVICTION_SETTING`. The owner keeps it current."""
+        """`boreal.model.eviction.EVICTION_SETTING`. The owner keeps it current."""
 
     @property
     def size_bytes(self) -> int:

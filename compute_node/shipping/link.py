@@ -14,6 +14,7 @@ from typing import Any, NoReturn, cast
 
 from google.protobuf.message import DecodeError
 
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import (
     BorealError,
     DiskFull,
@@ -25,13 +26,12 @@ from boreal.errors import (
     UnknownVolume,
     Unreachable,
 )
-from boreal.frames import FrameReader
 from boreal.observability import logs
 from boreal.observability.histogram import Durations
 from boreal.rpc import edge, framed_streams
+from boreal.rpc.frames import FrameReader
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.types import Lsn, NodeName, format_lsn
-from boreal.waiting import until_beat_s
 from compute_node.shipping.disk_fault import InjectedDiskFault
 from compute_node.shipping.latency import Latencies
 from compute_node.shipping.outbox import Batch, Outbox

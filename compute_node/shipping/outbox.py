@@ -9,10 +9,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from boreal.errors import StaleEpoch
-from boreal.frames import MAX_APPEND_BYTES, frame
 from boreal.observability.histogram import Sizes
 from boreal.quorum import DurabilityTracker, Lineage, Members, epoch_of
 from boreal.rpc import edge
+from boreal.rpc.frames import MAX_APPEND_BYTES, frame
 from boreal.rpc.generated import common_pb2, storage_pb2
 from boreal.types import Lsn, NodeName, VolumeId
 from compute_node.shipping.group_commit import GroupCommit

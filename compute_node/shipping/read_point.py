@@ -11,10 +11,10 @@ import asyncio
 from collections.abc import Mapping
 from typing import NoReturn, Protocol
 
+from boreal.concurrency.tasks import Backoff
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import NotNow
-from boreal.tasks import Backoff
 from boreal.types import Lsn, NodeName
-from boreal.waiting import until_beat_s
 from compute_node.shipping.gc_horizons import GcHorizons
 from compute_node.storage.client import IndexState
 from compute_node.storage.volume_client import VolumeClient

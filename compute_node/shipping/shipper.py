@@ -16,16 +16,16 @@ from collections.abc import Callable, Iterable
 from time import monotonic
 from typing import NoReturn, Self
 
-from boreal.disk_space import refuses_writes
+from boreal.concurrency.tasks import TaskGroup
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import Internal, StaleEpoch
-from boreal.eviction import EVICTION_SETTING, throttled_bytes_per_s
+from boreal.model.disk_space import refuses_writes
+from boreal.model.eviction import EVICTION_SETTING, throttled_bytes_per_s
 from boreal.observability import logs
 from boreal.observability.histogram import Durations, Sizes
 from boreal.quorum import SIX_WAY, DurabilityTracker, Lineage, RecoveryPlan, epoch_of, lease
 from boreal.rpc.generated import control_pb2
-from boreal.tasks import TaskGroup
 from boreal.types import Lsn, NodeName, VolumeId
-from boreal.waiting import until_beat_s
 from compute_node.shipping.commit_latency import CommitLatency
 from compute_node.shipping.disk_fault import DiskFault, InjectedDiskFault
 from compute_node.shipping.eviction_limit import EvictionLimit

@@ -7,8 +7,8 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from boreal.errors import Internal, QuorumUnavailable
-from boreal.frames import MAX_APPEND_BYTES
 from boreal.quorum import DurabilityTracker, Lineage, QuorumRule
+from boreal.rpc.frames import MAX_APPEND_BYTES
 from boreal.rpc.generated import control_pb2
 from boreal.types import Lsn, NodeName, VolumeId, format_lsn
 from compute_node.shipping.eviction_limit import EvictionLimit

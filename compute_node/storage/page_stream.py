@@ -22,9 +22,9 @@ from boreal.errors import (
     UnknownOutcome,
     Unreachable,
 )
-from boreal.frames import FrameBuffer, frame
 from boreal.rpc import framed_streams
 from boreal.rpc.edge import error_from_wire
+from boreal.rpc.frames import FrameBuffer, frame
 from boreal.rpc.generated import storage_pb2
 from boreal.rpc.page_frames import unframed
 from boreal.types import PAGE_BYTES, NodeName

@@ -11,12 +11,12 @@ from contextlib import suppress
 from time import monotonic
 from typing import NoReturn, cast
 
+from boreal.concurrency.tasks import TaskGroup
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import Internal
-from boreal.frames import frame
 from boreal.quorum import SIX_WAY
 from boreal.rpc import framed_streams
-from boreal.tasks import TaskGroup
-from boreal.waiting import until_beat_s
+from boreal.rpc.frames import frame
 from compute_node.storage.volume_client import VolumeClient
 
 _INTERVAL_S = 2.0

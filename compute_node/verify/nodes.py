@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import TypeVar
 
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.errors import (
     BelowLogStart,
     BorealError,
@@ -15,7 +16,6 @@ from boreal.errors import (
     NotMaterializable,
     Unreachable,
 )
-from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.types import BlockNumber, Lsn, NodeName, RelationFork
 from compute_node.storage.client import Deadlines, StorageClient, VolumeEpoch
 from compute_node.storage.volume_client import VolumeClient

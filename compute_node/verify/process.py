@@ -1,8 +1,8 @@
 """The worker of `boreal verify`, run as `python -m compute_node.verify.process`.
 
 It reads a pickled VerifyJob from stdin, and exits early if the agent closes stdin. It writes frames
-(`boreal.frames`) to stdout: a kind byte, then a `VerifyEvent` or the final error. It opens its own
-connections to storage.
+(`boreal.rpc.frames`) to stdout: a kind byte, then a `VerifyEvent` or the final error. It opens its
+own connections to storage.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from typing import BinaryIO
 
 import uvloop
 
-from boreal.frames import frame
 from boreal.observability import logs
 from boreal.rpc.edge import error_to_wire, expected, use_identity
+from boreal.rpc.frames import frame
 from boreal.rpc.identity import Identity
 from compute_node.verify.job import VerifyJob
 

@@ -12,8 +12,8 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
 
 from boreal.errors import ProcessFailed
-from boreal.frames import FrameReader
 from boreal.rpc.edge import error_from_wire
+from boreal.rpc.frames import FrameReader
 from boreal.rpc.generated import common_pb2, compute_pb2
 from boreal_launcher import AS_MODULE
 from compute_node.verify.job import VerifyJob

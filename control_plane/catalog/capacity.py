@@ -9,9 +9,9 @@ from __future__ import annotations
 from copy import deepcopy
 from typing import Final
 
-from boreal.capacity import CapacityRange
 from boreal.client.capacity import change_range, instance_size, range_of
 from boreal.errors import BadUsage
+from boreal.model.capacity import CapacityRange
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 
 _LAST_OPTION: Final = "control_plane --capacity"

@@ -6,9 +6,9 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from boreal import data_filter
+from boreal.archive.iceberg_url import check_iceberg_url, parse_iceberg_url
 from boreal.errors import BadUsage
-from boreal.iceberg_url import check_iceberg_url, parse_iceberg_url
+from boreal.model import data_filter
 from boreal.names import MAX_INTEGRATIONS, MAX_INTEGRATIONS_OF_CLUSTER, MAX_REPLICATED_DATABASES
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, IntegrationSpec
 

@@ -15,8 +15,8 @@ from typing import Final
 
 from boreal.client.blue_green import is_deployed
 from boreal.client.capacity import add_instance
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BadUsage, BorealError, NotNow
-from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec, Placement
 from boreal.types import InstanceName

@@ -11,9 +11,9 @@ from typing import Any, Final, Protocol
 from grpc import aio
 
 from boreal.client.capacity import add_instance
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.engines.versions import ask_for_build
 from boreal.errors import BadUsage, NotNow
-from boreal.load_aware_timeout import stretched_s
 from boreal.names import FIRST
 from boreal.rpc.generated import catalog_pb2, catalog_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec, Origin

@@ -22,7 +22,6 @@ from google.protobuf import json_format
 
 from boreal.engines import POSTGRES
 from boreal.errors import BadUsage
-from boreal.files import sync_directory
 from boreal.names import FIRST
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import (
@@ -32,6 +31,7 @@ from boreal.rpc.generated.catalog_pb2 import (
     Placement,
     RestoreState,
 )
+from boreal.system.files import sync_directory
 from boreal.types import VolumeId
 from control_plane.catalog import exclusions
 from control_plane.catalog.exclusions import Operation

@@ -7,12 +7,12 @@ from collections.abc import Sequence
 from copy import deepcopy
 from typing import Final
 
-from boreal import locales
 from boreal.archive.url import check_url
-from boreal.engines import POSTGRES, majors
+from boreal.engines import POSTGRES, locales, majors
 from boreal.errors import BadUsage
-from boreal.instance_size import Size
-from boreal.maintenance import Window
+from boreal.model.instance_size import Size
+from boreal.model.maintenance import Window
+from boreal.model.quotas import check_room
 from boreal.names import (
     CUSTOM_ENDPOINTS,
     LAST_TIER,
@@ -22,7 +22,6 @@ from boreal.names import (
     check_engine,
     check_name,
 )
-from boreal.quotas import check_room
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
 from control_plane.catalog.capacity import complete_capacity
 from control_plane.catalog.fleet_spec import complete_fleet

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from boreal.replay_lag import ReplayLag
+from boreal.model.replay_lag import ReplayLag
 from boreal.rpc.generated import compute_pb2
 from boreal.types import Lsn
 

@@ -14,17 +14,17 @@ from pathlib import Path
 import click
 import uvloop
 
+from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import BorealError
-from boreal.files import allow_open_files
 from boreal.names import CUSTOM_ENDPOINTS, ENDPOINTS, ENVIRONMENT_PREFIX, FIRST, MAX_INSTANCES
 from boreal.observability import logs
 from boreal.observability.metrics import served
-from boreal.port_range import parse_port_range
 from boreal.rpc.edge import listen, make_server, stop_server
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
-from boreal.takeover import allow_takeover
-from boreal.tasks import TaskGroup
+from boreal.system.files import allow_open_files
+from boreal.system.port_range import parse_port_range
+from boreal.system.takeover import allow_takeover
 from control_plane.endpoints.clone_endpoints import CatalogWatcher, ClusterEndpoints
 from control_plane.endpoints.init_gate import InitGate
 from control_plane.endpoints.listeners import Addresses, open_listeners

@@ -16,8 +16,8 @@ from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, supp
 from typing import Final, NoReturn
 
 from boreal.client.catalog import CatalogClient
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import BorealError, NotNow
-from boreal.load_aware_timeout import stretched_s
 from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc

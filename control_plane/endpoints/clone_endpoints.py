@@ -17,12 +17,12 @@ from grpc import aio
 from prometheus_client import Metric
 
 from boreal.client.catalog import CatalogClient
+from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import BorealError
 from boreal.names import INSTANCE_NAMES
 from boreal.observability import logs
 from boreal.observability.metrics import by_cluster
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, CustomEndpoint
-from boreal.tasks import TaskGroup
 from control_plane.endpoints.auto_pause import AutoPause
 from control_plane.endpoints.init_gate import InitGate
 from control_plane.endpoints.listeners import Addresses, Listener, open_listeners

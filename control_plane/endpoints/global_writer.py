@@ -21,7 +21,7 @@ from boreal.rpc.generated.catalog_pb2 import Membership
 from boreal.rpc.generated.region_port_pb2 import TunnelFrame
 from boreal.rpc.generated.replicator_pb2_grpc import ReplicatorStub
 from boreal.rpc.tunnel import FRAME_BYTES, exchange
-from boreal.sockets import tune_relayed
+from boreal.system.sockets import tune_relayed
 from control_plane.endpoints.pending_connection import PendingConnection
 
 _EARLY_BYTES: Final = 16 * 1024

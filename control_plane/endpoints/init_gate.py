@@ -15,7 +15,7 @@ from typing import Final
 
 import psutil
 
-from boreal import locks
+from boreal.concurrency import locks
 from boreal.errors import BadUsage
 from boreal.local import init_progress
 from boreal.local.processes import LocalProcesses

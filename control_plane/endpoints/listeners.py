@@ -1,7 +1,7 @@
 """The listening sockets of a cluster's endpoints.
 
 AWS's API and drivers know one port per cluster, so on loopback the writer, the readers, each
-instance and each custom endpoint also get an address of their own (`boreal.loopback`). In a
+instance and each custom endpoint also get an address of their own (`boreal.model.loopback`). In a
 container each gets a port instead, to which a published address or a Service leads.
 """
 
@@ -16,7 +16,7 @@ from functools import partial
 from typing import NamedTuple, Protocol
 
 from boreal.errors import BadUsage
-from boreal.loopback import Hosts
+from boreal.model.loopback import Hosts
 from boreal.names import HOST
 from boreal.observability import logs
 from control_plane.endpoints.load_balancing import Endpoint, Selection

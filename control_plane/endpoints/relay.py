@@ -18,7 +18,7 @@ from collections.abc import Callable
 from typing import cast
 
 from boreal.rpc.via import host_for
-from boreal.sockets import tune_relayed
+from boreal.system.sockets import tune_relayed
 from control_plane.endpoints.hangups import Hangups
 
 _BUFFER_BYTES = 64 * 1024

@@ -12,10 +12,10 @@ from dataclasses import dataclass, field
 from enum import Enum
 from functools import partial
 
+from boreal.concurrency.tasks import TaskGroup
 from boreal.observability import logs
 from boreal.observability.histogram import Durations
 from boreal.rpc.generated.catalog_pb2 import Membership
-from boreal.tasks import TaskGroup
 from control_plane.endpoints.global_writer import GlobalWriter
 from control_plane.endpoints.handover import Offer, Outcome
 from control_plane.endpoints.hangups import Hangups

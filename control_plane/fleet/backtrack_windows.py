@@ -7,7 +7,7 @@ import time
 from collections.abc import Mapping
 from typing import Final
 
-from boreal.wall_clock import SettledClock
+from boreal.system.wall_clock import SettledClock
 from control_plane.catalog.store import Catalog
 from control_plane.change_signal import ChangeSignal
 

@@ -9,11 +9,11 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final, NoReturn
 
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import BorealError
 from boreal.names import REPLICATOR
 from boreal.observability import logs
 from boreal.types import NodeName
-from boreal.waiting import until_beat_s
 from control_plane.catalog.store import Catalog
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.liveness import Clock

@@ -7,9 +7,9 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final
 
+from boreal.concurrency.waiting import until_beat_s
 from boreal.rpc.generated.control_pb2 import StorageHeartbeatRequest, StorageHeartbeatResponse
 from boreal.types import NodeName
-from boreal.waiting import until_beat_s
 from control_plane.catalog.store import Catalog
 from control_plane.change_signal import ChangeSignal
 from control_plane.fleet.admission import Admission

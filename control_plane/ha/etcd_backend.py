@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Final
 
 from boreal.errors import BorealError, OversizeRequest, Refused
+from boreal.model.settings_store import FILE as SETTINGS
 from boreal.observability import logs
 from boreal.rpc.generated import etcd_pb2
-from boreal.settings_store import FILE as SETTINGS
 from control_plane.ha.etcd import Etcd
 
 MAX_BYTES: Final = 1_400_000

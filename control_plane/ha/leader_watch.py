@@ -9,9 +9,9 @@ from typing import Any, Final
 
 import grpc
 
+from boreal.concurrency.tasks import TaskGroup
 from boreal.rpc.generated import etcd_pb2, etcd_pb2_grpc
 from boreal.rpc.identity import PEER_NAME, Identity
-from boreal.tasks import TaskGroup
 from control_plane.ha.etcd import EtcdAddress
 
 _RETRY_S: Final = 0.3

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Final
 
 from boreal.errors import BadUsage
-from boreal.files import sync_directory
 from boreal.observability import logs
 from boreal.rpc.identity import Identity
+from boreal.system.files import sync_directory
 from control_plane.ha.etcd import Etcd, EtcdAddress
 from control_plane.ha.etcd_backend import STORE, EtcdBackend
 from control_plane.ha.leader_election import Leadership, attempt

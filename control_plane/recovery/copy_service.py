@@ -12,6 +12,7 @@ from typing import Any, Final, NoReturn
 
 from grpc import aio
 
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import BadUsage, BorealError, NotNow, RecoveryNeeded
 from boreal.names import FIRST
 from boreal.observability import logs
@@ -19,7 +20,6 @@ from boreal.quorum import SIX_WAY
 from boreal.rpc.generated import recovery_pb2, recovery_pb2_grpc
 from boreal.rpc.generated.control_pb2 import StorageHeartbeatRequest
 from boreal.rpc.generated.recovery_pb2 import CatalogManifest, CopyPart, StoreFiles
-from boreal.waiting import until_beat_s
 from control_plane.catalog.store import Catalog, Entry, now_ms
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster_service import ClusterService

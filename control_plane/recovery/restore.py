@@ -14,12 +14,12 @@ from functools import partial
 from pathlib import Path
 
 from boreal.errors import CorruptData
-from boreal.files import sync_directory, write_atomic
+from boreal.model.settings_store import FILE as SETTINGS
+from boreal.model.settings_store import SettingsStore
 from boreal.names import FIRST
 from boreal.quorum import SIX_WAY
 from boreal.rpc.generated.recovery_pb2 import CatalogManifest, RecoverResponse, StoreFiles
-from boreal.settings_store import FILE as SETTINGS
-from boreal.settings_store import SettingsStore
+from boreal.system.files import sync_directory, write_atomic
 from control_plane.catalog.store import OTHERS, STORE
 from control_plane.cluster.state import ControlState
 from control_plane.recovery.rules import ROOT, is_dropped

@@ -13,8 +13,8 @@ from typing import Any, Final, NoReturn
 import grpc
 from grpc import aio
 
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import Failed, RecoveryNeeded
-from boreal.load_aware_timeout import stretched_s
 from boreal.observability import logs
 from boreal.rpc.generated import recovery_pb2, recovery_pb2_grpc
 from boreal.rpc.generated.control_pb2 import StorageHeartbeatRequest

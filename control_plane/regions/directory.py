@@ -7,8 +7,8 @@ from copy import deepcopy
 from dataclasses import dataclass, replace
 from typing import Final
 
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BadUsage, BorealError, NotNow, Unreachable
-from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.region_messages_pb2 import RegionRequest
 from boreal.rpc.generated.regions_pb2 import (

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from boreal.engines import majors
 from boreal.errors import BadUsage, MalformedRequest, NotNow
-from boreal.regions import SAME_REGION, display_name, display_region
+from boreal.model.regions import SAME_REGION, display_name, display_region
 from boreal.rpc.generated import regions_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogQuery, ClusterSpec
 from boreal.rpc.generated.region_messages_pb2 import Join, Joined, RegionRequest

@@ -15,11 +15,11 @@ from google.protobuf import json_format
 from google.protobuf.message import DecodeError
 from grpc import aio
 
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.errors import BadUsage, BorealError, MalformedRequest, UnknownOutcome, Unreachable
-from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
+from boreal.model.regions import DEFAULT_REGION, SAME_REGION, check_region
 from boreal.names import FIRST, REPLICATOR
 from boreal.observability import logs
-from boreal.regions import DEFAULT_REGION, SAME_REGION, check_region
 from boreal.rpc.edge import calling, error_from_wire, open_channel
 from boreal.rpc.generated import replicator_pb2_grpc
 from boreal.rpc.generated.region_messages_pb2 import RegionRecord, RegionReply, RegionRequest

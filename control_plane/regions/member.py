@@ -7,11 +7,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import Internal
-from boreal.load_aware_timeout import stretched_s
+from boreal.model.regions import member_region
 from boreal.observability import logs
 from boreal.quorum.terms import term_start
-from boreal.regions import member_region
 from boreal.rpc.generated.control_pb2 import VolumeCreatedRequest
 from boreal.rpc.generated.region_messages_pb2 import Exchange
 from boreal.rpc.generated.regions_pb2 import GlobalCluster

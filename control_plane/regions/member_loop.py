@@ -8,11 +8,11 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final, NoReturn
 
+from boreal.concurrency.load_aware_timeout import stretched_s
+from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import BadUsage, BorealError
-from boreal.load_aware_timeout import stretched_s
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import RestoreState
-from boreal.tasks import TaskGroup
 from control_plane.catalog.service import CatalogService
 from control_plane.catalog.store import Entry, new_uid
 from control_plane.change_signal import ChangeSignal

@@ -8,8 +8,14 @@ from copy import deepcopy
 from typing import Final
 
 from boreal.errors import BadUsage, MalformedRequest, NotNow
+from boreal.model.regions import (
+    MAX_SECONDARIES,
+    SAME_REGION,
+    check_region,
+    display_name,
+    region_number,
+)
 from boreal.names import ENGINE_TITLES
-from boreal.regions import MAX_SECONDARIES, SAME_REGION, check_region, display_name, region_number
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, Member
 
 MAX_BYTES: Final = 64 * 1024

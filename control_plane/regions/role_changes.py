@@ -11,8 +11,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BadUsage, Failed, NotNow, UnknownOutcome, Unreachable
-from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.rpc.generated.region_messages_pb2 import MemberCall, RegionReply, RegionRequest
 from boreal.rpc.generated.regions_pb2 import GlobalClusterState, MemberState, RoleChange
 from control_plane.catalog.service import CatalogService

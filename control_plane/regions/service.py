@@ -12,6 +12,7 @@ from typing import Any, Final
 from google.protobuf.message import DecodeError
 from grpc import aio
 
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import (
     BadUsage,
     BorealError,
@@ -21,9 +22,8 @@ from boreal.errors import (
     UnknownOutcome,
     Unreachable,
 )
-from boreal.load_aware_timeout import LoadAwareTimeout
+from boreal.model.regions import display_name
 from boreal.names import check_engine
-from boreal.regions import display_name
 from boreal.rpc.edge import error_to_wire
 from boreal.rpc.generated import regions_pb2, regions_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import CatalogListing, CatalogQuery

@@ -18,8 +18,8 @@ from enum import Enum
 from typing import Final
 
 from boreal.errors import BadUsage, NotNow, Refused
+from boreal.model.regions import describe_role, region_number
 from boreal.quorum.terms import Term, next_term, term_of, term_start
-from boreal.regions import describe_role, region_number
 from boreal.rpc.generated.region_messages_pb2 import Joined
 from boreal.rpc.generated.regions_pb2 import GlobalCluster
 from boreal.rpc.generated.replicator_pb2 import MemberReport

@@ -6,8 +6,8 @@ from collections.abc import Container, Mapping
 from copy import deepcopy
 from typing import Final
 
-from boreal.eviction import eviction_limit_mib
-from boreal.identifiers import identifier_of
+from boreal.model.eviction import eviction_limit_mib
+from boreal.model.identifiers import identifier_of
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.generated.catalog_pb2 import InstancePlacement, Placement
 from boreal.rpc.generated.region_messages_pb2 import Exchange

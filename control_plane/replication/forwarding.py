@@ -11,8 +11,8 @@ import grpc
 from google.protobuf.descriptor_pb2 import MethodDescriptorProto, ServiceDescriptorProto
 from grpc import aio
 
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.errors import BadUsage
-from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.names import REPLICATOR
 from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import replicator_pb2

@@ -8,8 +8,8 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import Final, NoReturn, Protocol
 
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import BorealError
-from boreal.load_aware_timeout import stretched_s
 from boreal.observability import logs
 from boreal.quorum import SIX_WAY
 from boreal.rpc.generated.catalog_pb2 import BackupState, RestoreState

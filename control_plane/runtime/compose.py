@@ -11,7 +11,7 @@ from collections.abc import Collection
 from typing import Final
 
 from boreal.errors import BadUsage
-from boreal.loopback import Hosts
+from boreal.model.loopback import Hosts
 from boreal.names import ENDPOINTS, FIRST
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Placement
 from control_plane.runtime import Runtime

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from boreal.errors import BadUsage
-from boreal.instance_size import Size, write_size
+from boreal.model.instance_size import Size, write_size
 from boreal.names import ENDPOINTS, FIRST, INSTANCE_NAMES, MAX_QUOTA
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec, Placement
 from control_plane.runtime import docker_api

@@ -19,10 +19,8 @@ from functools import partial
 from typing import Final
 
 from boreal import engines
-from boreal.capacity import CapacityRange
 from boreal.client.capacity import add_instance, range_of, set_range
-from boreal.errors import BadUsage, BorealError, NotNow, Unreachable
-from boreal.kubernetes_api import (
+from boreal.client.kubernetes_api import (
     ATTRIBUTE,
     CLUSTER_LABEL,
     COMPONENT_LABEL,
@@ -33,9 +31,11 @@ from boreal.kubernetes_api import (
     label,
     ordinal,
 )
+from boreal.concurrency.tasks import TaskGroup
+from boreal.errors import BadUsage, BorealError, NotNow, Unreachable
+from boreal.model.capacity import CapacityRange
 from boreal.names import DEFAULT_TIER, FIRST, MAX_INSTANCES
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec, Placement
-from boreal.tasks import TaskGroup
 from control_plane.runtime import Runtime
 from control_plane.runtime import kubernetes_objects as build
 from control_plane.runtime.kubernetes_readiness import withdraw_silent_endpoints

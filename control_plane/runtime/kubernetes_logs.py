@@ -6,8 +6,7 @@ import socket
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
 
-from boreal.errors import BadUsage
-from boreal.kubernetes_api import (
+from boreal.client.kubernetes_api import (
     CLUSTER_LABEL,
     COMPONENT_LABEL,
     NAME_LABEL,
@@ -15,6 +14,7 @@ from boreal.kubernetes_api import (
     Object,
     label,
 )
+from boreal.errors import BadUsage
 from boreal.names import CONTROL, ENDPOINTS, FIRST
 from boreal.rpc.generated.diagnostics_pb2 import ProcessLogRequest
 from control_plane.runtime.kubernetes_objects import INSTANCE_LABEL

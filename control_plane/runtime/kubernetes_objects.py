@@ -13,10 +13,8 @@ from collections.abc import Callable, Sequence
 from copy import deepcopy
 from typing import Final
 
-from boreal.capacity import CapacityRange, size_of
 from boreal.client.capacity import range_of
-from boreal.engines import MYSQL, POSTGRES
-from boreal.kubernetes_api import (
+from boreal.client.kubernetes_api import (
     API_VERSIONS,
     ATTRIBUTE,
     CLUSTER_LABEL,
@@ -26,6 +24,8 @@ from boreal.kubernetes_api import (
     Object,
     ordinal,
 )
+from boreal.engines import MYSQL, POSTGRES
+from boreal.model.capacity import CapacityRange, size_of
 from boreal.names import DEFAULT_TIER, FIRST
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
 

@@ -14,8 +14,8 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from datetime import UTC, datetime
 from typing import Final, NoReturn
 
+from boreal.client.kubernetes_api import CLUSTER_LABEL, COMPONENT_LABEL, Object, is_ready, label
 from boreal.errors import BorealError
-from boreal.kubernetes_api import CLUSTER_LABEL, COMPONENT_LABEL, Object, is_ready, label
 from boreal.observability import logs
 
 _TIMEOUT_S: Final = 0.3

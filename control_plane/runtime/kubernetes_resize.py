@@ -11,9 +11,9 @@ from collections.abc import Callable, Container
 from dataclasses import dataclass
 from typing import Final
 
-from boreal.capacity import CapacityRange
+from boreal.client.kubernetes_api import Namespace, Object
 from boreal.errors import BadUsage, BorealError
-from boreal.kubernetes_api import Namespace, Object
+from boreal.model.capacity import CapacityRange
 from boreal.observability import logs
 from control_plane.runtime.kubernetes_objects import quantity, serverless_resources
 

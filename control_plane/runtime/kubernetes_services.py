@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Final
 
-from boreal.kubernetes_api import CLUSTER_LABEL, GROUP, Object, label, ordinal
+from boreal.client.kubernetes_api import CLUSTER_LABEL, GROUP, Object, label, ordinal
 from boreal.names import CUSTOM_ENDPOINTS, MAX_INSTANCES
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Placement
 from control_plane.runtime import kubernetes_objects as build

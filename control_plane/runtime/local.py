@@ -17,15 +17,15 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from boreal.client.capacity import add_instance
+from boreal.concurrency.tasks import TaskGroup
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import BadUsage, BorealError
-from boreal.instance_size import Size, read_size, write_size
 from boreal.local import (
     allocation,
     cluster,
     data_dir,
     fork_server,
     pending_change,
-    prometheus,
     replicator,
     storage,
 )
@@ -37,12 +37,11 @@ from boreal.local.pending_change import PendingChange
 from boreal.local.ports import is_free
 from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.local.tls_files import certify
+from boreal.model.instance_size import Size, read_size, write_size
 from boreal.names import CLUSTER_QUOTA, ENDPOINTS, FIRST, REPLICATOR, WAREHOUSE
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSize, InstanceSpec, Placement
 from boreal.rpc.via import detoured
-from boreal.tasks import TaskGroup
-from boreal.waiting import wait_until
 from control_plane.runtime import Runtime
 from control_plane.runtime.local_builds import LocalBuilds
 from control_plane.runtime.supervisor import Supervisor
@@ -142,7 +141,7 @@ class LocalRuntime(Runtime):
         )
         if not config.is_first:
             started = [name for name, each in placement.instances.items() if each.started]
-            prometheus.write_targets(config, started)
+            config.write_metrics_targets(started)
         return placement
 
     def discards(self, spec: ClusterSpec) -> bool:

@@ -14,12 +14,12 @@ from google.protobuf import json_format
 from boreal.engines import MYSQL, POSTGRES
 from boreal.engines.versions import check_tested
 from boreal.errors import BadUsage, BorealError
-from boreal.files import write_atomic
 from boreal.local import builds
 from boreal.local.cluster import ClusterConfig
 from boreal.local.fleet import ENGINE
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import EngineBuild
+from boreal.system.files import write_atomic
 from control_plane.runtime.builds import Builds, Default
 
 _MOST_ADDED: Final = 50

@@ -17,13 +17,13 @@ from pathlib import Path
 from subprocess import SubprocessError
 from typing import Final, NoReturn
 
+from boreal.concurrency.tasks import TaskGroup
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import BorealError
 from boreal.local.environment import store_variables_of
 from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.observability import logs
-from boreal.syscalls import pidfd_open
-from boreal.tasks import TaskGroup
-from boreal.waiting import until_beat_s
+from boreal.system.syscalls import pidfd_open
 
 _POLL_S: Final = 1.0
 """How soon a process that a command started is found. The kernel reports the end of a known one."""

@@ -24,7 +24,7 @@ for service in boreal-writer boreal-reader boreal-global; do
 done
 # Those of further clusters, each with Services of its own.
 names+=("*.boreal.svc" "*.boreal.svc.cluster.local" "$@")
-# Those of boreal/host_names.py.
+# Those of boreal/model/host_names.py.
 names+=("*."{cluster-,cluster-ro-,cluster-custom-,}"boreal.${BOREAL_REGION:-us-west-2}.rds.amazonaws.com")
 
 umask 077

@@ -18,6 +18,7 @@ from urllib.parse import quote
 
 from psycopg.conninfo import make_conninfo
 
+from boreal.concurrency.waiting import wait_until
 from boreal.engines import MYSQL
 from boreal.errors import BadUsage, ProcessFailed
 from boreal.local.process_record import ProcessState
@@ -31,7 +32,6 @@ from boreal.names import (
 )
 from boreal.rpc.edge import error_from_wire
 from boreal.rpc.generated import common_pb2, compute_pb2
-from boreal.waiting import wait_until
 from lab.command import TIMEOUT_S, run
 from lab.deployments import container_needs
 from lab.deployments.container_needs import CONTAINER_FAULTS, is_instance

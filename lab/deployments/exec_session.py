@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from boreal.errors import ProcessFailed
-from boreal.takeover import DIRECTORY_NAME, SUPERVISOR
+from boreal.system.takeover import DIRECTORY_NAME, SUPERVISOR
 from lab.command import TIMEOUT_S
 
 _CLOSE_S: Final = 5.0

@@ -9,10 +9,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import ProcessFailed
 from boreal.local.ports import free_ports, is_free
 from boreal.names import HOST
-from boreal.waiting import wait_until
 from lab.command import run
 from lab.deployments.containers import SQL_PORT, ContainerDeployment
 from lab.deployments.exec_session import ContainerShell

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from boreal.client.control import if_reachable
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import BorealError, ProcessFailed
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
@@ -17,7 +18,6 @@ from boreal.local.processes import ProcessState
 from boreal.names import CONTROL, REPLICATOR
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.regions_pb2 import GlobalClusterState, RoleChange
-from boreal.waiting import wait_until
 from lab import region_roles, roles
 from lab.command import boreal
 from lab.deployments.control_connection import ControlConnection

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from boreal.errors import ProcessFailed
-from boreal.files import write_atomic
+from boreal.system.files import write_atomic
 from lab.deployments.container_needs import Setup, is_instance
 from lab.deployments.exec_session import ContainerShell
 

@@ -13,9 +13,9 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from pathlib import Path
 
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import BadUsage, ProcessFailed
 from boreal.types import PAGE_BYTES
-from boreal.waiting import wait_until
 
 _MAX_FLIPS_PER_FILE = 4096
 _NEWEST_FILES = 2

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from boreal import libraries
-from boreal.cached_files import ensure_file
+from boreal.system import libraries
+from boreal.system.cached_files import ensure_file
 
 PRELOAD = "LD_PRELOAD"
 _OFFSET = struct.Struct("=q")

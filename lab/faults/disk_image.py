@@ -20,9 +20,9 @@ from pathlib import Path
 
 import psutil
 
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import BadUsage, Internal, ProcessFailed
 from boreal.local import process_tree
-from boreal.waiting import wait_until
 from lab.command import run
 
 _SIZE_BYTES = 16 * 2**30

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from pathlib import Path
 
-from boreal import libraries
 from boreal.local.cluster import ClusterConfig
 from boreal.local.processes import LocalProcesses
+from boreal.system import libraries
 from lab.faults.clock import PRELOAD, WallClock, preloading
 from lab.faults.network import command_line
 

@@ -8,10 +8,10 @@ from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 from dataclasses import replace
 
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import BorealError, Internal, ProcessFailed, Refused, Unreachable
-from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.names import CONTROL
-from boreal.waiting import wait_until
 from lab.deployments.deployment import Deployment
 from lab.deployments.local import LocalDeployment
 from lab.deployments.machine import MachineDeployment

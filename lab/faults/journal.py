@@ -8,7 +8,7 @@ from enum import StrEnum
 from pathlib import Path
 
 from boreal.errors import BadUsage
-from boreal.files import write_atomic
+from boreal.system.files import write_atomic
 
 
 class UndoAction(StrEnum):

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import uvloop
 
+from boreal.concurrency.waiting import wait_until
 from boreal.local.ports import is_free
 from boreal.local.processes import LocalProcesses
-from boreal.waiting import wait_until
 from boreal_launcher import AS_MODULE
 from lab.faults.network_rules import NetworkRules
 from lab.faults.proxy import Route, serve_routes

@@ -6,8 +6,8 @@ import socket
 import time
 from collections.abc import Sequence
 
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BadUsage, Internal
-from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.local import cluster, command_lines
 from boreal.local.cluster import ClusterConfig
 from boreal.local.processes import LocalProcesses

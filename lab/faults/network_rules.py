@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from boreal.errors import CorruptData
-from boreal.files import write_atomic
+from boreal.system.files import write_atomic
 
 _SEGMENT_BYTES: Final = 1448
 """The payload of a packet: Ethernet, with TCP timestamps."""

@@ -19,11 +19,11 @@ from typing import Final, NamedTuple
 
 import uvloop
 
+from boreal.concurrency.tasks import TaskGroup
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.names import CONTROL, ENDPOINTS, HOST, REPLICATOR
 from boreal.rpc.delay import forward
-from boreal.tasks import TaskGroup
 from lab.faults.network_rules import NetworkRules, is_cut, lag_s
 
 _POLL_S: Final = 0.02

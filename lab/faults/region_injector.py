@@ -8,8 +8,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BorealError, Refused, Unreachable
-from boreal.load_aware_timeout import LoadAwareTimeout
 from lab.deployments.regions import GlobalDeployment
 from lab.faults import network
 from lab.faults.injector import TARGET_TIMEOUT_S, Injector

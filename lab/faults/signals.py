@@ -9,10 +9,10 @@ from random import Random
 
 import psutil
 
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import BadUsage
 from boreal.local import process_tree
 from boreal.local.processes import LocalProcesses
-from boreal.waiting import wait_until
 from lab.faults_spec import FaultKind
 
 _START_TIMEOUT_S = 10.0

@@ -12,8 +12,8 @@ from typing import Final
 
 import psutil
 
+from boreal.concurrency.waiting import ends_within
 from boreal.local import process_tree
-from boreal.waiting import ends_within
 
 _PR_SET_CHILD_SUBREAPER: Final = 36
 _STOP_S: Final = 20.0

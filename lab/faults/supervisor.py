@@ -1,4 +1,4 @@
-"""Runs a container's service for the lab, and injects its faults. boreal.takeover starts it.
+"""Runs a container's service for the lab, and injects its faults. boreal.system.takeover starts it.
 
 Its arguments are those of the service's interpreter. It answers each line of JSON in the FIFO
 `requests` with one in `replies`. When `requests` is closed or deleted, also because the lab was
@@ -23,10 +23,10 @@ from typing import Any, Final
 
 import psutil
 
-from boreal import libraries, takeover
 from boreal.errors import BadUsage, BorealError
-from boreal.files import allow_open_files
 from boreal.names import is_storage_node
+from boreal.system import libraries, takeover
+from boreal.system.files import allow_open_files
 from boreal_launcher import AS_MODULE
 from lab.faults import bits, network, signals, slow_process
 from lab.faults.clock import PRELOAD, WallClock

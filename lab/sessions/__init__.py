@@ -7,9 +7,9 @@ from collections.abc import Callable, Mapping
 from contextlib import closing
 from typing import TypeVar
 
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.engines import MYSQL, POSTGRES
 from boreal.errors import ProcessFailed
-from boreal.load_aware_timeout import LoadAwareTimeout
 from lab.sessions.mysql import MysqlSession
 from lab.sessions.postgres import PostgresSession
 from lab.sessions.session import Session, SqlError

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import time
+from collections.abc import Generator
 from typing import Any, TypeVar
 
 import psycopg
@@ -23,14 +25,31 @@ _RELATIONS = r"""
 _CHECK_HEAP = "select blkno, msg from verify_heapam(%s::oid) limit 10"
 _CHECK_INDEX = "select bt_index_check(%s::oid, heapallindexed => true)"
 _T = TypeVar("_T")
+_W = TypeVar("_W")
+_R = TypeVar("_R")
+
+
+def _within(timeout_s: float, steps: Generator[_W, _R, _T]) -> Generator[_W, _R, _T]:
+    """One of psycopg's operations, with a timeout. psycopg also resumes it at each `_POLL_S`."""
+    deadline_s = time.monotonic() + timeout_s
+    try:
+        awaited = next(steps)
+        while True:
+            ready = yield awaited
+            if not ready and time.monotonic() >= deadline_s:
+                raise psycopg.OperationalError("timeout expired")
+            awaited = steps.send(ready)
+    except StopIteration as done:
+        result: _T = done.value
+        return result
 
 
 class _Connection(psycopg.Connection[tuple[Any, ...]]):
     left_s = float("inf")
 
-    def wait(self, gen: PQGen[_T], interval: float = 0.1, timeout: float | None = None) -> _T:
-        """psycopg waits for every reply here."""
-        return super().wait(gen, interval, self.left_s if timeout is None else timeout)
+    def wait(self, gen: PQGen[_T], *_arguments: Any, **_options: Any) -> _T:
+        """psycopg waits for every reply here. Only its newest versions take a timeout."""
+        return super().wait(_within(self.left_s, gen), _POLL_S)
 
 
 class PostgresSession(Session):
@@ -40,11 +59,8 @@ class PostgresSession(Session):
 
     def __init__(self, dsn: str, timeout_s: float) -> None:
         try:  # psycopg's own connect timeout is at least 2 s
-            self._connection = _Connection(
-                waiting.wait_conn(
-                    generators.connect(dsn), _POLL_S, min(timeout_s, CONNECT_TIMEOUT_S)
-                )
-            )
+            connecting = _within(min(timeout_s, CONNECT_TIMEOUT_S), generators.connect(dsn))
+            self._connection = _Connection(waiting.wait_conn(connecting, _POLL_S))
         except psycopg.Error as error:
             raise _converted(error) from error
         self._connection.left_s = timeout_s

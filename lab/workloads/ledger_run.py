@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from itertools import pairwise
 from typing import Self
 
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import ProcessFailed
-from boreal.waiting import wait_until
 from lab.checkers import EXPECTATIONS
 from lab.history import Operation, Outcome
 from lab.sessions import retrying

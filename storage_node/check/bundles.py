@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from boreal.encryption import NO_CIPHER, VolumeCipher
 from boreal.errors import BorealError, CorruptData
 from boreal.rpc.generated.storage_pb2 import BundleFile
+from boreal.security.encryption import NO_CIPHER, VolumeCipher
 from boreal.types import Lsn, format_lsn
 from storage_node.check.report import Report
 from storage_node.log.bundles import BundleStore

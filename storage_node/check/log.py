@@ -8,10 +8,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from boreal.encryption import NO_CIPHER, VolumeCipher
 from boreal.engines.interface import Decoder, LogFormat
 from boreal.errors import CorruptData, CorruptWal, IngestStopped
 from boreal.quorum import Lineage
+from boreal.security.encryption import NO_CIPHER, VolumeCipher
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn
 from storage_node.check.report import Report
 from storage_node.log.compressed_file import CompressedPages, is_compressed

@@ -23,9 +23,9 @@ from rich.console import Console
 from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeElapsedColumn
 
 from boreal import engines
-from boreal.encryption import Keys
 from boreal.errors import BadUsage, BorealError, MalformedRequest, VolumeLocked
-from boreal.key_options import key_options, keys_of
+from boreal.security.encryption import Keys
+from boreal.security.key_options import key_options, keys_of
 from storage_node.check.bundles import check_bundles
 from storage_node.check.log import check_log
 from storage_node.check.pages import check_pages

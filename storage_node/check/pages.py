@@ -9,9 +9,9 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from boreal.encryption import NO_CIPHER, VolumeCipher
 from boreal.engines.interface import PageFormat
 from boreal.errors import BorealError, CorruptData
+from boreal.security.encryption import NO_CIPHER, VolumeCipher
 from boreal.types import Lsn, format_lsn
 from storage_node.check.log import CheckedLog
 from storage_node.check.report import Report

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from ctypes import c_char_p, c_uint32, c_uint64, c_void_p
 from typing import Final, NamedTuple
 
-from boreal import libraries
+from boreal.system import libraries
 from storage_node.index.entries import FORK_KEY_BYTES
 from storage_node.index.last_written import EXTENTS, LastWrittenLsns
 from storage_node.index.layer import OpenLayer

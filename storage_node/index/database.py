@@ -19,8 +19,8 @@ from typing import Any, Final, TypeVar
 
 import lmdb
 
-from boreal.disk_space import Space
 from boreal.errors import DiskFull
+from boreal.model.disk_space import Space
 from storage_node.disk import raising_disk_full, sync_directory
 
 MIN_MAP_BYTES: Final = 64 << 20

@@ -27,9 +27,9 @@ from typing import Any, Final, cast
 import google_crc32c
 import lz4.block
 
-from boreal import libraries
-from boreal.encryption import VolumeCipher
 from boreal.errors import BadUsage
+from boreal.security.encryption import VolumeCipher
+from boreal.system import libraries
 from storage_node.index.stored_run import StoredRun
 
 _LENGTH: Final = struct.Struct("<H")

@@ -19,9 +19,9 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from itertools import islice
 from typing import Final, NoReturn
 
+from boreal.concurrency.threads import in_thread
 from boreal.errors import DiskFull
 from boreal.observability import logs
-from boreal.threads import in_thread
 from storage_node.index.database import raising_no_space
 from storage_node.index.image_files import LOCATION
 from storage_node.index.image_store import ALL, CONVERTED_KEY, FileUsage, ImageStore

@@ -19,7 +19,6 @@ from typing import Any, NamedTuple
 import google_crc32c
 import lmdb
 
-from boreal.encryption import NO_CIPHER, VolumeCipher
 from boreal.engines.interface import PageFormat
 from boreal.errors import (
     CorruptData,
@@ -28,6 +27,7 @@ from boreal.errors import (
     NotMaterializable,
     UnknownVolume,
 )
+from boreal.security.encryption import NO_CIPHER, VolumeCipher
 from boreal.types import Lsn, PageKey, RelationFork
 from storage_node.disk import raising_disk_full, sync_directory, sync_file
 from storage_node.index.database import Database, raising_no_space

@@ -16,7 +16,7 @@ from typing import Final
 
 import google_crc32c
 
-from boreal import libraries
+from boreal.system import libraries
 from boreal.types import Lsn
 from storage_node.index.page_table import LISTED
 from storage_node.shared_state import mapped_address

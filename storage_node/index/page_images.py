@@ -17,9 +17,9 @@ from enum import IntEnum
 from itertools import islice, pairwise, takewhile
 from typing import Any, Final, NamedTuple
 
-from boreal.encryption import VolumeCipher
 from boreal.engines.interface import PageFormat
 from boreal.errors import CorruptData, NotMaterializable
+from boreal.security.encryption import VolumeCipher
 from boreal.types import Lsn, PageKey, format_lsn
 from storage_node.index.database import Database
 from storage_node.index.entries import FORK_KEY_BYTES, PAGE_KEY_BYTES

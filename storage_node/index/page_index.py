@@ -30,10 +30,10 @@ from typing import Any, NamedTuple, TypeVar
 
 import lmdb
 
-from boreal.encryption import NO_CIPHER, VolumeCipher
 from boreal.engines.interface import PageFormat
 from boreal.errors import BelowLogStart, CorruptData
 from boreal.observability import logs
+from boreal.security.encryption import NO_CIPHER, VolumeCipher
 from boreal.types import Lsn, RelationFork, VolumeId, format_lsn
 from storage_node.config import CHAIN_RECORDS, RETAIN_LOG_BYTES
 from storage_node.index.chains import ChainSearch

@@ -15,8 +15,8 @@ from functools import cache
 from types import SimpleNamespace
 from typing import Any, Final
 
-from boreal import libraries
 from boreal.engines.interface import ScanBatch
+from boreal.system import libraries
 from storage_node.index.entries import PAGE_KEY_BYTES
 
 LISTED: Final = struct.Struct(f"<{PAGE_KEY_BYTES}s7xQ")

@@ -12,7 +12,7 @@
 
 enum {
 	ZEROS_AHEAD = 128 * 1024,		/* segment_file.py says why */
-	MAX_APPEND_BYTES = 1024 * 1024, /* boreal/frames.py */
+	MAX_APPEND_BYTES = 1024 * 1024, /* boreal/rpc/frames.py */
 	LENGTH_BYTES = 4,				/* before each message */
 	CHECKSUMS_AT = 64,				/* in a file's sidecar */
 };

@@ -10,8 +10,8 @@ import struct
 from functools import cache
 from typing import Final, NamedTuple
 
-from boreal import libraries
 from boreal.quorum import SegmentState
+from boreal.system import libraries
 from boreal.types import Lsn
 from storage_node.log.segment_file import SegmentFile
 from storage_node.shared_state import SharedState

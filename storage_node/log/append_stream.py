@@ -1,4 +1,4 @@
-"""The framed stream for Append (boreal.frames), which is on the critical path of every commit."""
+"""The framed stream for Append (boreal.rpc.frames), which every commit waits for."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from contextlib import suppress
 from typing import Final, cast
 
 from boreal.errors import BorealError
-from boreal.frames import LENGTH, frame
 from boreal.names import MAX_INSTANCES, MAX_QUOTA
 from boreal.rpc.edge import error_to_wire
+from boreal.rpc.frames import LENGTH, frame
 from boreal.rpc.generated import storage_pb2
 from storage_node.framed import MAX_CONNECTIONS, FramedConnection, FramedServer, StreamSpec
 from storage_node.log.append import AppendHandler

@@ -16,10 +16,10 @@ import shutil
 from dataclasses import replace
 from typing import Final
 
-from boreal.encryption import NO_CIPHER, VolumeCipher
 from boreal.errors import BelowLogStart
 from boreal.quorum import Lineage, SegmentState
 from boreal.rpc.generated import storage_pb2
+from boreal.security.encryption import NO_CIPHER, VolumeCipher
 from boreal.types import (
     WAL_SEGMENT_BYTES,
     Lsn,

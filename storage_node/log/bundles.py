@@ -5,8 +5,8 @@
 and verified when it is read. Methods block on the disk: call them from a worker thread, never on
 the event loop that acknowledges appends.
 
-In an encrypted volume each file is one encrypted block (boreal.encryption), and content names
-do not reveal their hashes.
+In an encrypted volume each file is one encrypted block (boreal.security.encryption), and content
+names do not reveal their hashes.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ from typing import Self
 from google.protobuf.message import DecodeError
 from google_crc32c import value
 
-from boreal.encryption import NO_CIPHER, VolumeCipher
 from boreal.errors import CorruptData, MalformedRequest, NoBundle, OversizeRequest
 from boreal.rpc.generated import storage_pb2
+from boreal.security.encryption import NO_CIPHER, VolumeCipher
 from boreal.types import KEPT_BUNDLES, Lsn, format_lsn
 from storage_node.disk import is_damage, sync_directory, write_durably
 from storage_node.log.retention import (

@@ -14,12 +14,12 @@ from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from itertools import count
 
+from boreal.concurrency.tasks import TaskGroup
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import BorealError
 from boreal.observability import logs
 from boreal.quorum import Lineage, SegmentState
-from boreal.tasks import TaskGroup
 from boreal.types import WAL_SEGMENT_BYTES, Lsn, NodeName, VolumeId
-from boreal.waiting import until_beat_s
 from storage_node.log.membership import Membership
 from storage_node.log.peers import Peers, states_of
 from storage_node.log.peers import Positions as ReportedPositions

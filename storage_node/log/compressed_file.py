@@ -19,8 +19,8 @@ from typing import Final
 
 from google_crc32c import value
 
-from boreal.encryption import VolumeCipher
 from boreal.errors import CorruptWal
+from boreal.security.encryption import VolumeCipher
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn
 from storage_node.disk import Pread
 

@@ -13,11 +13,11 @@ from pathlib import Path
 from typing import Final
 from weakref import WeakKeyDictionary
 
+from boreal.concurrency.threads import in_thread
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import BorealError
 from boreal.observability import logs
-from boreal.threads import in_thread
 from boreal.types import WAL_SEGMENT_BYTES, Lsn, format_lsn, wal_segment_start
-from boreal.waiting import until_beat_s
 from storage_node.disk import sync_file
 from storage_node.log.compressed_file import SCRATCH_FILE, compress, is_compressed
 from storage_node.log.segment import Segment

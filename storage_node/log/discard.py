@@ -19,8 +19,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Final
 
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import NotNow, QuorumUnavailable
-from boreal.load_aware_timeout import stretched_s
 from boreal.observability import logs
 from boreal.quorum import SIX_WAY
 from boreal.rpc.generated.storage_pb2 import Position

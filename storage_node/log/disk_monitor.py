@@ -1,7 +1,7 @@
 """Notices that the node's disk is full, and keeps a reserve file for when it has no space at all.
 
-Clients' writes stop while there is still headroom (boreal.disk_space). The reserve is for a disk
-that another program fills: most of it is released to go on serving, and the rest at a start.
+Clients' writes stop while there is still headroom (boreal.model.disk_space). The reserve is for a
+disk that another program fills: most of it is released to go on serving, and the rest at a start.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NoReturn
 
-from boreal.disk_space import RESERVE_FILE, Space
+from boreal.concurrency.threads import in_thread
+from boreal.concurrency.waiting import until_beat_s
+from boreal.model.disk_space import RESERVE_FILE, Space
 from boreal.observability import logs
-from boreal.threads import in_thread
-from boreal.waiting import until_beat_s
 from storage_node.log.volumes import Volumes
 
 _CALM_S: Final = 1.0

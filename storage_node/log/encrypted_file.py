@@ -1,4 +1,4 @@
-"""One 16 MiB WAL segment file of an encrypted volume (boreal.encryption).
+"""One 16 MiB WAL segment file of an encrypted volume (boreal.security.encryption).
 
 The file holds, in this order:
 - a header: magic and the segment's first LSN; 4 KiB
@@ -25,8 +25,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple, Self
 
-from boreal.encryption import OVERHEAD_BYTES, TAG_BYTES, VolumeCipher
 from boreal.errors import CorruptData, CorruptWal
+from boreal.security.encryption import OVERHEAD_BYTES, TAG_BYTES, VolumeCipher
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn, wal_file_name
 from storage_node.disk import Pread, sync_directory, write_all
 from storage_node.log.segment_file import SEGMENT_PAGES, ZEROS_AHEAD_BYTES

@@ -13,11 +13,11 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from boreal.encryption import VolumeCipher
 from boreal.engines.interface import LogFormat, Record
 from boreal.engines.native_redo import SegmentFiles
 from boreal.errors import CorruptWal
-from boreal.syscalls import memfd_create
+from boreal.security.encryption import VolumeCipher
+from boreal.system.syscalls import memfd_create
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn
 from storage_node.config import VolumeLayout
 from storage_node.disk import Pread

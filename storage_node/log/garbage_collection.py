@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from itertools import count
 
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import BorealError
 from boreal.observability import logs
 from boreal.types import VolumeId, format_lsn
-from boreal.waiting import until_beat_s
 from storage_node.disk import sync_directory
 from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes

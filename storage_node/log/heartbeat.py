@@ -12,12 +12,12 @@ from typing import NoReturn
 
 from grpc import aio
 
+from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import BadUsage, BorealError
 from boreal.observability import logs
 from boreal.rpc.edge import await_reconnection, failover_keepalive, open_channel
 from boreal.rpc.generated import control_pb2, control_pb2_grpc, fleet_pb2
 from boreal.rpc.local_calls import UnaryMethod
-from boreal.tasks import TaskGroup
 from boreal.types import VolumeId
 from storage_node.catalog_copy import CatalogCopy
 from storage_node.config import StorageConfig

@@ -17,8 +17,8 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from boreal import engines
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import BelowLogStart, CorruptData, NotNow, UnknownOutcome, Unreachable
-from boreal.load_aware_timeout import stretched_s
 from boreal.observability import logs
 from boreal.quorum import SIX_WAY, RejoinBarrier, SegmentState
 from boreal.types import Lsn, NodeName, VolumeId, format_lsn, wal_segment_start

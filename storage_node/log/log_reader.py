@@ -9,11 +9,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Protocol
 
-from boreal.disk_space import Space
-from boreal.encryption import NO_CIPHER
 from boreal.engines.interface import LogFormat, Record
 from boreal.engines.native_redo import SegmentFiles
 from boreal.errors import BelowLogStart, BeyondLog, CorruptData, CorruptWal
+from boreal.model.disk_space import Space
+from boreal.security.encryption import NO_CIPHER
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn, wal_segment_start
 from storage_node.config import VolumeLayout
 from storage_node.disk import Pread, is_damage

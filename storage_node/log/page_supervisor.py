@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Protocol
 
+from boreal.concurrency.tasks import Backoff
 from boreal.observability import logs
-from boreal.tasks import Backoff
 from boreal.types import NodeName
 
 _FIRST_PAUSE_SECONDS = 0.5

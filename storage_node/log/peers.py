@@ -10,13 +10,14 @@ from typing import NamedTuple
 
 from grpc import aio
 
+from boreal.concurrency.load_aware_timeout import stretched_s
+from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import (
     BorealError,
     UnknownCall,
     UnknownOutcome,
     Unreachable,
 )
-from boreal.load_aware_timeout import stretched_s
 from boreal.quorum import SegmentState
 from boreal.rpc.edge import (
     FAILOVER_KEEPALIVE,
@@ -28,7 +29,6 @@ from boreal.rpc.edge import (
 )
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.rpc.generated.common_pb2 import VolumeRef
-from boreal.tasks import TaskGroup
 from boreal.types import Epoch, Lsn, NodeName, VolumeId
 from storage_node.log.membership import Membership
 

@@ -13,9 +13,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
+from boreal.concurrency.tasks import Backoff, TaskGroup
 from boreal.errors import BorealError
 from boreal.observability import logs
-from boreal.tasks import Backoff, TaskGroup
 from boreal.types import VolumeId
 from storage_node.config import StorageConfig
 from storage_node.log.discard import FOR_DAMAGED, FOR_STRANDED, discard_copy

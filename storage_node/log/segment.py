@@ -21,9 +21,9 @@ from boreal.errors import (
     MalformedRequest,
     OversizeRequest,
 )
-from boreal.frames import MAX_APPEND_BYTES
 from boreal.observability.histogram import Durations
 from boreal.quorum import Accepted, Lineage, RejoinBarrier, SegmentState
+from boreal.rpc.frames import MAX_APPEND_BYTES
 from boreal.types import (
     WAL_SEGMENT_BYTES,
     Epoch,

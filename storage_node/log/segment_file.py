@@ -30,7 +30,7 @@ from typing import NamedTuple, Self
 from google_crc32c import extend, value
 
 from boreal.errors import CorruptData
-from boreal.shared_memory import words_of
+from boreal.system.shared_memory import words_of
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn, wal_file_name
 from storage_node.disk import sync_directory, write_all
 from storage_node.shared_state import mapped_address

@@ -12,8 +12,8 @@ from grpc import aio
 
 from boreal import engines
 from boreal.errors import BeyondLog, BorealError, Failed, MalformedRequest, OversizeRequest
-from boreal.frames import MAX_APPEND_BYTES
 from boreal.rpc.edge import epoch_of, lineage_from_wire, lineage_to_wire
+from boreal.rpc.frames import MAX_APPEND_BYTES
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.rpc.generated.common_pb2 import VolumeRef
 from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn, NodeName, format_lsn, wal_segment_start

@@ -13,11 +13,11 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, Protocol
 
-from boreal.encryption import NO_CIPHER, VolumeCipher
 from boreal.engines.interface import LogFormat
 from boreal.errors import CorruptData
 from boreal.observability import logs
 from boreal.quorum import Lineage
+from boreal.security.encryption import NO_CIPHER, VolumeCipher
 from boreal.types import (
     PAGE_BYTES,
     WAL_SEGMENT_BYTES,

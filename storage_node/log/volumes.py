@@ -9,7 +9,6 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 
-from boreal.disk_space import Space
 from boreal.errors import (
     BorealError,
     CorruptData,
@@ -19,6 +18,7 @@ from boreal.errors import (
     UnknownVolume,
     VolumeMismatch,
 )
+from boreal.model.disk_space import Space
 from boreal.observability import logs
 from boreal.quorum import Lineage, SegmentState
 from boreal.types import Epoch, Lsn, VolumeId

@@ -16,9 +16,9 @@ from ctypes import c_size_t, c_uint32, c_void_p
 from operator import sub
 from typing import Final, NamedTuple
 
-from boreal import libraries
 from boreal.engines.interface import EntryKind
 from boreal.engines.native_redo import BatchRedo
+from boreal.system import libraries
 from boreal.types import BlockNumber, Lsn, PageKey, RelationFork
 from storage_node.index.entries import KIND_BITS
 from storage_node.index.index_view import IndexView

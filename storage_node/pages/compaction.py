@@ -18,10 +18,10 @@ from typing import Final, Literal
 
 import lmdb
 
-from boreal.disk_space import Space
+from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import BorealError, CorruptData, DiskFull
+from boreal.model.disk_space import Space
 from boreal.observability import logs
-from boreal.tasks import TaskGroup
 from boreal.types import Lsn, VolumeId
 from storage_node.index.page_index import PageIndex
 from storage_node.pages.garbage_collection import GarbageCollector

@@ -11,9 +11,9 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
+from boreal.concurrency.threads import in_thread
 from boreal.errors import BorealError, MalformedRequest, NotIndexedYet
 from boreal.rpc.generated import storage_pb2
-from boreal.threads import in_thread
 from boreal.types import Lsn, VolumeId
 from storage_node.index.copy_plan import CopyPlan, read_plan, write_plan
 from storage_node.log.copy_sources import CopySources, base_from_wire, lsn_to_copy, newest_pins

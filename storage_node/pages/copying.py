@@ -12,6 +12,7 @@ from itertools import chain, groupby
 from pathlib import Path
 from typing import Final
 
+from boreal.concurrency.threads import in_thread
 from boreal.errors import (
     DiskFull,
     MalformedRequest,
@@ -21,7 +22,6 @@ from boreal.errors import (
 )
 from boreal.rpc.edge import fork_from_wire, fork_to_wire
 from boreal.rpc.generated import storage_pb2
-from boreal.threads import in_thread
 from boreal.types import Epoch, Fork, Lsn, RelationFork, format_lsn
 from storage_node.index.imported_pages import CopiedRun
 from storage_node.pages.reads import (

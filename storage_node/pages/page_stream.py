@@ -9,12 +9,12 @@ import asyncio
 from collections.abc import Sequence
 from typing import Final
 
+from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import BorealError, MalformedRequest, NotNow
-from boreal.frames import MAX_FRAME_BYTES
 from boreal.rpc.edge import epoch_of, error_to_wire, expected
+from boreal.rpc.frames import MAX_FRAME_BYTES
 from boreal.rpc.generated import storage_pb2
 from boreal.rpc.page_frames import framed
-from boreal.tasks import TaskGroup
 from boreal.types import Epoch, Lsn
 from storage_node.framed import FramedConnection, FramedServer, StreamSpec
 from storage_node.index.stored_run import StoredRun

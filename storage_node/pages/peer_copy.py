@@ -21,10 +21,10 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Itera
 from contextlib import aclosing, closing, suppress
 from typing import Any, Final, TypeVar
 
+from boreal.concurrency.threads import in_thread
 from boreal.errors import BelowLogStart, BorealError, MalformedRequest, NotIndexedYet
 from boreal.observability import logs
 from boreal.rpc.edge import fork_from_wire
-from boreal.threads import in_thread
 from boreal.types import BlockNumber, Lsn, PageKey, RelationFork, VolumeId, format_lsn
 from storage_node.index.copy_plan import CopyPlan, read_plan, remove_plan
 from storage_node.index.database import raising_no_space

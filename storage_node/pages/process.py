@@ -26,16 +26,16 @@ from pathlib import Path
 import uvloop
 
 from boreal import engines
-from boreal.encryption import Keys
+from boreal.concurrency.tasks import TaskGroup
+from boreal.concurrency.waiting import ends_within, process_end, until_beat_s
 from boreal.observability import logs
 from boreal.observability.metrics import served
 from boreal.observability.process_title import retitle
 from boreal.rpc.edge import listen, make_server, stop_server
 from boreal.rpc.generated import storage_pb2_grpc
 from boreal.rpc.options import take_identity
-from boreal.tasks import TaskGroup
+from boreal.security.encryption import Keys
 from boreal.types import NodeName
-from boreal.waiting import ends_within, process_end, until_beat_s
 from boreal_launcher import AS_MODULE
 from storage_node.config import StorageConfig
 from storage_node.pages.direct import DirectServer, Tickets

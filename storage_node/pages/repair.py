@@ -16,6 +16,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from boreal.concurrency.threads import in_thread
 from boreal.errors import (
     BelowLogStart,
     BorealError,
@@ -24,7 +25,6 @@ from boreal.errors import (
     NotMaterializable,
     UnknownVolume,
 )
-from boreal.threads import in_thread
 from boreal.types import Lsn, PageKey, VolumeId, format_lsn
 from storage_node.index.entries import page_key
 from storage_node.index.imported_pages import LOST

@@ -17,9 +17,9 @@ from itertools import islice
 from typing import Any, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
+from boreal.concurrency.threads import in_thread
 from boreal.errors import BelowLogStart, CorruptData, NotIndexedYet
 from boreal.rpc.generated import fleet_pb2, storage_pb2
-from boreal.threads import in_thread
 from boreal.types import Lsn, PageKey, VolumeId
 from storage_node.index.image_store import ImageStore
 from storage_node.index.imported_pages import LOST

@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from boreal import engines
+from boreal.concurrency.tasks import TaskGroup
+from boreal.concurrency.threads import in_thread
 from boreal.engines.interface import Engine
 from boreal.errors import (
     BelowLogStart,
@@ -24,8 +26,6 @@ from boreal.errors import (
     VolumeMismatch,
 )
 from boreal.observability.histogram import Durations
-from boreal.tasks import TaskGroup
-from boreal.threads import in_thread
 from boreal.types import Epoch, Lsn, PageKey, RelationFork, VolumeId, format_lsn
 from storage_node.config import VolumeLayout
 from storage_node.index.copy_plan import is_being_copied

@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import suppress
 
+from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import BorealError, DiskFull, UnknownVolume
 from boreal.observability import logs
-from boreal.tasks import TaskGroup
 from boreal.types import Epoch, Lsn, VolumeId
 from storage_node.config import StorageConfig, VolumeLayout
 from storage_node.disk import raising_disk_full

@@ -9,9 +9,9 @@ from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
+from boreal.concurrency.threads import in_thread
 from boreal.errors import BorealError, CorruptData, NoBundle, QuorumUnavailable
 from boreal.rpc.generated.storage_pb2 import BundleFile, BundleManifest
-from boreal.threads import in_thread
 from boreal.types import Epoch, NodeName, VolumeId
 from storage_node.check.bundles import content_damage
 from storage_node.disk import read_direct

@@ -9,12 +9,12 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
+from boreal.concurrency.threads import in_thread
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import BorealError, CorruptData, NewerFormat
 from boreal.observability import logs
 from boreal.rpc.generated import fleet_pb2
-from boreal.threads import in_thread
 from boreal.types import Lsn, VolumeId
-from boreal.waiting import until_beat_s
 from storage_node.config import StorageConfig
 from storage_node.disk import write_durably
 from storage_node.log.disk_usage import own_bytes

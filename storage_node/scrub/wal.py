@@ -8,9 +8,9 @@ import random
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 
+from boreal.concurrency.threads import in_thread
 from boreal.errors import BorealError, CorruptData, NotNow
 from boreal.quorum import SegmentState
-from boreal.threads import in_thread
 from boreal.types import (
     PAGE_BYTES,
     WAL_SEGMENT_BYTES,

@@ -16,9 +16,9 @@ from contextlib import aclosing, closing, suppress
 from dataclasses import dataclass
 from typing import Final, Self
 
+from boreal.concurrency.threads import in_thread
 from boreal.errors import BorealError, CorruptData, Failed, NotNow, StaleEpoch
 from boreal.quorum import SegmentState
-from boreal.threads import in_thread
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, NodeName, VolumeId, format_lsn
 from storage_node.disk import raising_disk_full
 from storage_node.log.log_reader import LogReader

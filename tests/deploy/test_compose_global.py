@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 
-from boreal.loopback import Hosts
+from boreal.model.loopback import Hosts
 from boreal.names import HOST
 from tests.deploy.composed import composed_regions
 from tests.deploy.docker_engine import docker

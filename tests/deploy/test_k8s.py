@@ -23,9 +23,9 @@ import kubernetes_validate
 import pytest
 import yaml
 
-from boreal.host_names import HostNames
+from boreal.model.host_names import HostNames
 from boreal.names import MAX_INSTANCES
-from boreal.port_range import parse_port_range
+from boreal.system.port_range import parse_port_range
 from tests.deploy.manifests import (
     DEPLOY,
     NAMESPACE,

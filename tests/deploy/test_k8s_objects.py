@@ -9,7 +9,7 @@ import json
 import kubernetes_validate
 import pytest
 
-from boreal.kubernetes_api import ATTRIBUTE
+from boreal.client.kubernetes_api import ATTRIBUTE
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSize, InstanceSpec
 from control_plane.runtime import kubernetes_objects as build
 from tests.deploy.manifests import Manifests, matches, render_with

@@ -8,9 +8,9 @@ from __future__ import annotations
 import os
 import shutil
 
-from boreal import conda
 from boreal.engines.downloads import cached_download
 from boreal.errors import BadUsage
+from boreal.installation import conda
 from tests.support.services import unavailable
 
 VERSION = "1.34.3"

@@ -6,9 +6,9 @@ resize, so pods as a kubelet reports them are given to the decision directly.
 
 import pytest
 
-from boreal.capacity import CapacityRange
 from boreal.client.capacity import range_of, set_range
 from boreal.errors import BadUsage, Unreachable
+from boreal.model.capacity import CapacityRange
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from control_plane.runtime.kubernetes_objects import serverless_resources
 from control_plane.runtime.kubernetes_resize import INTERVAL_S, Resizer, next_resources

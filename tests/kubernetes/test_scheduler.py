@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from boreal.kubernetes_api import COMPONENT_LABEL, NAME_LABEL
+from boreal.client.kubernetes_api import COMPONENT_LABEL, NAME_LABEL
 from kubernetes_operator.lost_nodes import lost_pods
 from tests.deploy.manifests import NAMESPACE
 from tests.kubernetes.api_server import CORE, api_server

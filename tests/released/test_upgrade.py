@@ -13,9 +13,9 @@ from dataclasses import dataclass
 
 import pytest
 
-from boreal.cached_files import ensure_file
 from boreal.engines.downloads import cached_download
 from boreal.local.cluster import directory_of
+from boreal.system.cached_files import ensure_file
 from tests.e2e.clones import created
 from tests.e2e.local import LocalCluster, fleet_directory
 from tests.e2e.mysql.cluster import MysqlCluster

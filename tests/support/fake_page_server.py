@@ -7,8 +7,8 @@ from collections.abc import AsyncIterator, Callable
 from typing import cast
 
 from boreal.errors import BorealError
-from boreal.frames import FrameReader, frame
 from boreal.rpc.edge import error_to_wire
+from boreal.rpc.frames import FrameReader, frame
 from boreal.rpc.generated import storage_pb2
 
 GetPages = Callable[[storage_pb2.GetPagesRequest], AsyncIterator[storage_pb2.PageImages]]

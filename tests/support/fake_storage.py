@@ -17,7 +17,6 @@ from typing import Any
 
 from boreal.engines.page_digest import digest_pages
 from boreal.errors import BorealError, CorruptData, DiskFull, NoBundle, UnknownCall
-from boreal.frames import FrameReader, frame
 from boreal.quorum import Lineage, SegmentState
 from boreal.rpc.edge import (
     error_to_wire,
@@ -26,6 +25,7 @@ from boreal.rpc.edge import (
     lineage_to_wire,
     make_server,
 )
+from boreal.rpc.frames import FrameReader, frame
 from boreal.rpc.generated import control_pb2, storage_pb2, storage_pb2_grpc
 from boreal.types import PAGE_BYTES, Epoch, Lsn, NodeName, RelationFork
 from compute_node.shipping.shipper import storage_addresses

@@ -15,7 +15,7 @@ from typing import Any
 
 import pymysql
 
-from boreal.waiting import wait_until
+from boreal.concurrency.waiting import wait_until
 
 _ROW_FORMATS = ("dynamic", "compact", "redundant")
 _KEYS = 1500

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pymysql
 
-from boreal import certificates
+from boreal.security import certificates
 from boreal.types import InstanceName
 from compute_node.config import ADMIN, MASTER, ComputeConfig
 from compute_node.engines.mysql.bootstrap import initialize

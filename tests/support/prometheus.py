@@ -16,8 +16,8 @@ from typing import Any
 
 import yaml
 
+from boreal.concurrency.waiting import wait_until
 from boreal.names import HOST
-from boreal.waiting import wait_until
 from tests.support.ports import free_ports
 from tests.support.services import needs
 from tests.support.waiting import TIMEOUT_S

@@ -14,7 +14,6 @@ from contextlib import AsyncExitStack, closing, suppress
 
 import psutil
 
-from boreal.certificates import issue
 from boreal.errors import NotNow
 from boreal.names import FIRST, HOST
 from boreal.rpc.edge import calling, make_server, open_channel
@@ -28,6 +27,7 @@ from boreal.rpc.generated import (
 )
 from boreal.rpc.generated.region_port_pb2 import Envelope
 from boreal.rpc.identity import Identity
+from boreal.security.certificates import issue
 from control_plane.change_signal import ChangeSignal
 from tests.support.endpoints_process import EndpointsProcess, Routings
 from tests.support.ports import free_ports

@@ -14,8 +14,8 @@ import boto3
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
-from boreal import conda
 from boreal.engines.downloads import cached_download
+from boreal.installation import conda
 from tests.support.ports import free_ports
 from tests.support.waiting import until
 

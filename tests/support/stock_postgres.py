@@ -21,10 +21,10 @@ from typing import Any, LiteralString
 
 import psycopg
 
+from boreal.concurrency.waiting import wait_until
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.engines.postgres.installation import BUNDLED
 from boreal.types import WAL_SEGMENT_BYTES, Lsn, PageKey, parse_lsn
-from boreal.waiting import wait_until
 from tests.support.waiting import TIMEOUT_S
 
 _PORT = "5432"  # only names the socket file

@@ -8,13 +8,17 @@ import sys
 from pathlib import Path
 
 
+def uv_variables() -> dict[str, str]:
+    """Variables that give uv pip's index and the system's certificates, as the Makefile does."""
+    index = os.environ.get("UV_DEFAULT_INDEX") or os.environ.get("PIP_INDEX_URL")
+    index = index or _configured_index()
+    return {"UV_SYSTEM_CERTS": "true", **({"UV_DEFAULT_INDEX": index} if index else {})}
+
+
 def uv(*arguments: str | Path) -> None:
-    """Run uv as the Makefile does: with pip's index and the system's certificates."""
-    variables = dict(os.environ)
-    if index := variables.get("PIP_INDEX_URL") or _configured_index():
-        variables.setdefault("UV_DEFAULT_INDEX", index)
-    command = [sys.executable, "-m", "uv", "--system-certs", *arguments]
-    subprocess.run(command, env=variables, stdin=subprocess.DEVNULL, check=True)
+    """Run uv."""
+    command = [sys.executable, "-m", "uv", *arguments]
+    subprocess.run(command, env=os.environ | uv_variables(), stdin=subprocess.DEVNULL, check=True)
 
 
 def build_wheel(source: Path, directory: Path, *, majors: str = "") -> Path:

@@ -18,8 +18,8 @@ from typing import Final
 import duckdb
 import pyarrow as pa
 
+from boreal.archive.iceberg_url import parse_iceberg_url
 from boreal.errors import BorealError
-from boreal.iceberg_url import parse_iceberg_url
 from boreal.observability import logs
 from warehouse.iceberg import journal
 from warehouse.iceberg.columns import storable

@@ -19,8 +19,8 @@ import duckdb
 from duckdb import DuckDBPyConnection
 
 from boreal.errors import CorruptData, Failed, MalformedRequest, NotNow
-from boreal.files import sync_directory, write_atomic
 from boreal.observability import logs
+from boreal.system.files import sync_directory, write_atomic
 from warehouse.interfaces import Target
 from warehouse.query.databases import DEFAULT_DATABASE, DEFAULT_SCHEMA, Database, Databases
 from warehouse.query.errors import StatementError

@@ -10,11 +10,11 @@ from typing import Any
 
 import duckdb
 
+from boreal.concurrency.threads import in_thread
 from boreal.errors import BadUsage, Failed, NotNow
 from boreal.rpc.generated import warehouse_query_pb2 as pb
 from boreal.rpc.generated.warehouse_pb2 import IntegrationStatus
 from boreal.rpc.generated.warehouse_query_pb2_grpc import QueriesServicer
-from boreal.threads import in_thread
 from warehouse.interfaces import Replication
 from warehouse.query import listing
 from warehouse.query.administration import Integrations

@@ -11,10 +11,10 @@ from typing import NoReturn
 
 import pyarrow as pa
 
+from boreal.concurrency.tasks import Signal, raise_if_cancelled, run_all
+from boreal.concurrency.threads import in_thread
 from boreal.errors import NotNow
 from boreal.observability import logs
-from boreal.tasks import Signal, raise_if_cancelled, run_all
-from boreal.threads import in_thread
 from warehouse.errors import PositionLost, TableFailed
 from warehouse.interfaces import Snapshot, Source
 from warehouse.model import Table, TableId

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 
-from boreal import tasks
+from boreal.concurrency import tasks
 from boreal.errors import BorealError, DiskFull
 
 

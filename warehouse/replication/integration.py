@@ -10,13 +10,13 @@ from functools import partial
 from pathlib import Path
 from typing import Protocol
 
-from boreal import data_filter
-from boreal.data_filter import DataFilter
+from boreal.concurrency.tasks import TaskGroup
+from boreal.concurrency.threads import in_thread
 from boreal.errors import BadUsage
+from boreal.model import data_filter
+from boreal.model.data_filter import DataFilter
 from boreal.observability import logs
 from boreal.rpc.generated.warehouse_pb2 import IntegrationStatus
-from boreal.tasks import TaskGroup
-from boreal.threads import in_thread
 from warehouse.interfaces import Connect, Destination, Includes, Source
 from warehouse.replication.bounds import Bounds
 from warehouse.replication.failures import cause_of

@@ -9,8 +9,8 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 
 from boreal.errors import CorruptData
-from boreal.files import sync_directory, write_atomic
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+from boreal.system.files import sync_directory, write_atomic
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

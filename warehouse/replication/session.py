@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NoReturn
 
+from boreal.concurrency.tasks import Signal, run_all
+from boreal.concurrency.threads import in_thread
 from boreal.errors import DiskFull, Unreachable
-from boreal.tasks import Signal, run_all
-from boreal.threads import in_thread
 from warehouse.interfaces import Source
 from warehouse.model import Commit, Position
 from warehouse.replication.applier import Applier

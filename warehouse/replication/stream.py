@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NoReturn
 
+from boreal.concurrency.tasks import Backoff, Signal
+from boreal.concurrency.threads import in_thread
 from boreal.errors import BorealError, DiskFull, NotNow
 from boreal.observability import logs
 from boreal.rpc.generated.warehouse_pb2 import IntegrationStatus, StreamStatus
-from boreal.tasks import Backoff, Signal
-from boreal.threads import in_thread
 from warehouse.errors import DatabaseMissing, PositionLost, SourceInactive
 from warehouse.interfaces import Destination, Source
 from warehouse.model import Commit

@@ -8,11 +8,11 @@ from contextlib import aclosing
 from typing import Final, NoReturn
 
 from boreal.client.catalog import CatalogClient
+from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import BadUsage, BorealError
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import CatalogListing
 from boreal.rpc.generated.warehouse_pb2 import IntegrationStatus
-from boreal.tasks import TaskGroup
 from warehouse.replication.integration import Context, Integration
 from warehouse.replication.record import Record, load_all
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import NotNow
-from boreal.load_aware_timeout import stretched_s
 from boreal.names import FIRST
 from boreal.rpc.edge import calling, identity_directory, open_channel
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc

@@ -16,8 +16,8 @@ from aws_api.rds.maintenance import names_instance
 from aws_api.rds.refusals import OF_ANY_REGION
 from aws_api.rds.resources import Cluster, Snapshot
 from aws_api.wire.errors import AwsError
+from boreal.archive.iceberg_url import PREFIX, check_iceberg_url
 from boreal.errors import BadUsage
-from boreal.iceberg_url import PREFIX, check_iceberg_url
 
 _GLOBAL: Final = "global-cluster"
 _FINAL: Final = "FinalDBSnapshotIdentifier"

@@ -16,7 +16,7 @@ from typing import Final
 from aws_api.rds.events.model import CLUSTER, INSTANCE, Event, database_sources
 from aws_api.rds.inventory import Inventory
 from aws_api.rds.resources import AVAILABLE, DELETING, STOPPED, Cluster, Instance, Snapshot
-from boreal.identifiers import zone_of
+from boreal.model.identifiers import zone_of
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, ClusterState
 from boreal.rpc.generated.control_pb2 import Event as Logged
 

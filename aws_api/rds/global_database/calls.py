@@ -15,9 +15,9 @@ from aws_api.rds.global_database import lookup, model
 from aws_api.rds.resources import AVAILABLE, Cluster
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BorealError
-from boreal.load_aware_timeout import LoadAwareTimeout
-from boreal.regions import SAME_REGION, member_region
+from boreal.model.regions import SAME_REGION, member_region
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterState
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, Member
 

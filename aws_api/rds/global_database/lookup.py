@@ -14,7 +14,7 @@ from aws_api.rds.inventory import Inventory
 from aws_api.rds.resources import Cluster
 from aws_api.wire.errors import AwsError
 from boreal.errors import BadUsage, NotNow, UnknownCall, UnknownOutcome, Unreachable
-from boreal.regions import member_region
+from boreal.model.regions import member_region
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, GlobalClusterState
 
 _UPDATE_ATTEMPTS: Final = 5

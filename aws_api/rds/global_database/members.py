@@ -21,7 +21,7 @@ from aws_api.rds.refusals import OUTSIDE, naming_import, require_runtime
 from aws_api.rds.resources import AVAILABLE, Cluster
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError
-from boreal.regions import SAME_REGION
+from boreal.model.regions import SAME_REGION
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.regions_pb2 import GlobalCluster
 

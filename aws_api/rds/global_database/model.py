@@ -18,7 +18,7 @@ from aws_api.rds.attributes import (
 )
 from aws_api.rds.resources import AVAILABLE, Cluster
 from aws_api.wire.errors import AwsError
-from boreal.regions import SAME_REGION
+from boreal.model.regions import SAME_REGION
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, GlobalClusterState, Member, MemberState
 
 INVALID_STATE: Final = "InvalidGlobalClusterStateFault"

@@ -20,8 +20,8 @@ from aws_api.redshift.data.statements import NOT_FOUND, Part, Statement, Stateme
 from aws_api.redshift.model import DEFAULT_DATABASE, get_namespace, get_workgroup
 from aws_api.wire.errors import AwsError
 from aws_api.wire.signature import Caller
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import BadUsage, BorealError
-from boreal.load_aware_timeout import stretched_s
 from boreal.rpc.generated import warehouse_query_pb2 as pb
 from boreal.rpc.generated.warehouse_query_pb2_grpc import QueriesStub
 

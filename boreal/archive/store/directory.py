@@ -20,7 +20,7 @@ from typing import Final, TypeVar
 from boreal.archive.layout import BACKUPS, VOLUMES
 from boreal.archive.store.backend import StoredObject, check_size
 from boreal.errors import ArchiveDenied, ArchiveFull, ArchiveUnreachable, MissingObject
-from boreal.files import PRIVATE, sync_directory, write_atomic
+from boreal.system.files import PRIVATE, sync_directory, write_atomic
 
 PARTIAL: Final = ".partial"
 """The suffix of a file that is being written. Retention deletes those that a crash left."""

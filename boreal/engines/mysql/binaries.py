@@ -12,10 +12,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from boreal import cached_files
-from boreal.accounts import Account
 from boreal.engines.mysql.installation import BUNDLED, Installation, OutOfReach, locate, obtain
 from boreal.errors import BadUsage
+from boreal.system import cached_files
+from boreal.system.accounts import Account
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -14,12 +14,12 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
-from boreal.accounts import Account
-from boreal.cached_files import needs_check
 from boreal.engines import MYSQL
 from boreal.engines.downloads import cached_download, image_home
 from boreal.engines.versions import check_major, is_version
 from boreal.errors import BadUsage
+from boreal.system.accounts import Account
+from boreal.system.cached_files import needs_check
 
 SERIES = "8.4"
 """The only release series whose redo format and plugin interface Boreal knows."""
@@ -34,7 +34,7 @@ MYSQL_HELP = (
 )
 
 BUNDLED_VERSION = "8.4.2"
-"""Its packages are locked (`boreal.conda_lock`)."""
+"""Its packages are locked (`boreal.installation.conda_lock`)."""
 _UNUSED = (
     "bin/myisam*",
     "bin/mysql_migrate_keyring",
@@ -177,7 +177,7 @@ def _version_of(program: Path, account: Account | None) -> str:
 
 def download(home: Path, version: str = BUNDLED_VERSION) -> None:
     """Install conda-forge's build into `home`, unless it is there and intact."""
-    from boreal import conda  # slow to import, and needed once
+    from boreal.installation import conda  # slow to import, and needed once
 
     conda.install(
         conda_specs(version),

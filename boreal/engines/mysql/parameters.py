@@ -10,10 +10,10 @@ from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Final, Literal
 
-from boreal.capacity import DEFAULT_SCALE_DOWN_S, MAX_SCALE_DOWN_S, SCALE_DOWN_SETTING
 from boreal.engines.mysql import system_time_zone
-from boreal.eviction import EVICTION_SETTING, MAX_EVICTION_MIB
-from boreal.regions import MAX_RPO_S, RPO_SETTING
+from boreal.model.capacity import DEFAULT_SCALE_DOWN_S, MAX_SCALE_DOWN_S, SCALE_DOWN_SETTING
+from boreal.model.eviction import EVICTION_SETTING, MAX_EVICTION_MIB
+from boreal.model.regions import MAX_RPO_S, RPO_SETTING
 
 _KIB, _MIB, _GIB = 2**10, 2**20, 2**30
 _U32, _I63 = 2**32 - 1, 2**63 - 1

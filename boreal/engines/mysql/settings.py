@@ -10,14 +10,14 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
-from boreal.capacity import SCALE_DOWN_SETTING, parse_scale_down
 from boreal.engines import formulas
 from boreal.engines.mysql import system_time_zone
 from boreal.engines.mysql.parameters import PARAMETERS, Parameter
 from boreal.errors import BadUsage
-from boreal.eviction import EVICTION_SETTING, parse_eviction_limit
-from boreal.instance_size import Size
-from boreal.regions import RPO_SETTING, parse_rpo
+from boreal.model.capacity import SCALE_DOWN_SETTING, parse_scale_down
+from boreal.model.eviction import EVICTION_SETTING, parse_eviction_limit
+from boreal.model.instance_size import Size
+from boreal.model.regions import RPO_SETTING, parse_rpo
 
 Value = int | float | str
 

@@ -17,8 +17,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from boreal import cached_files, locales
-from boreal.accounts import Account
+from boreal.engines import locales
 from boreal.engines.majors import DEFAULT, Major
 from boreal.engines.postgres import aws_extensions
 from boreal.engines.postgres.build_choices import allowed_extensions
@@ -32,6 +31,8 @@ from boreal.engines.postgres.installation import (
     vector_for,
 )
 from boreal.errors import BadUsage, ProcessFailed
+from boreal.system import cached_files
+from boreal.system.accounts import Account
 
 TOOL_TIMEOUT_S = 600.0
 """A PostgreSQL program that runs this long is hung, even on an overloaded machine."""

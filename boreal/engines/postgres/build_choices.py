@@ -14,13 +14,14 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Final
 
-from boreal import cached_files, locks
+from boreal.concurrency import locks
 from boreal.engines import majors
 from boreal.engines.downloads import image_builds
 from boreal.engines.postgres import installation
 from boreal.engines.postgres.extensions import POLICIES
 from boreal.engines.versions import is_version
 from boreal.errors import BadUsage
+from boreal.system import cached_files
 
 DEFAULTS_VARIABLE: Final = "BOREAL_DEFAULT_BUILDS"
 """Builds, separated by spaces. Each is the default of its major version."""

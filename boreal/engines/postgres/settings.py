@@ -1,7 +1,7 @@
 """Validation of the PostgreSQL settings that users choose.
 
-The control plane stores them (`boreal.settings_store`) and sends them to every instance with its
-heartbeat answers. Settings that Boreal depends on are reserved: `refusal` gives the reason.
+The control plane stores them (`boreal.model.settings_store`) and sends them to every instance with
+its heartbeat answers. Settings that Boreal depends on are reserved: `refusal` gives the reason.
 """
 
 from __future__ import annotations
@@ -10,15 +10,15 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType
 
-from boreal.capacity import SCALE_DOWN_SETTING, parse_scale_down
 from boreal.engines import formulas
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.postgres.trial_start import Setting, trial_start
 from boreal.errors import BadUsage
-from boreal.eviction import EVICTION_SETTING, parse_eviction_limit
-from boreal.instance_size import Size
-from boreal.memory import memory_limit_bytes
-from boreal.regions import RPO_SETTING, parse_rpo
+from boreal.model.capacity import SCALE_DOWN_SETTING, parse_scale_down
+from boreal.model.eviction import EVICTION_SETTING, parse_eviction_limit
+from boreal.model.instance_size import Size
+from boreal.model.regions import RPO_SETTING, parse_rpo
+from boreal.system.memory import memory_limit_bytes
 
 PRELOADED = "shared_preload_libraries"
 """Users' libraries are loaded after Boreal's."""

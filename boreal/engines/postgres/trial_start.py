@@ -22,11 +22,11 @@ from functools import cache, lru_cache
 from pathlib import Path
 from typing import Final
 
-from boreal.cached_files import ensure_file
 from boreal.engines.postgres.binaries import TOOL_TIMEOUT_S, PostgresBinaries
 from boreal.errors import BadUsage, ProcessFailed
-from boreal.memory import memory_limit_bytes
 from boreal.observability import logs
+from boreal.system.cached_files import ensure_file
+from boreal.system.memory import memory_limit_bytes
 
 _TEMPLATE: Final = "trial-start.zip"
 """In the engine's directory: a data directory as initdb leaves it."""

@@ -11,7 +11,6 @@ from pathlib import Path
 
 from psycopg.conninfo import make_conninfo
 
-from boreal.accounts import Account
 from boreal.client.control import Place
 from boreal.engines import POSTGRES
 from boreal.engines.majors import Major, numbered, stored
@@ -29,6 +28,7 @@ from boreal.migration.postgres.server import Server, column, literal, run
 from boreal.migration.progress import progress
 from boreal.migration.source import Finding, Job, left_behind, note
 from boreal.operations.printable import printable
+from boreal.system.accounts import Account
 
 _MANIFEST = "backup_manifest"
 _WAL_TAR = re.compile(r"pg_wal\.(tar(\.\w+)?|tgz)")

@@ -7,8 +7,8 @@ import time
 from dataclasses import dataclass
 
 from boreal.client.control import ControlClient, Place, connect, of_control_plane
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import NotNow, NotWriter, Unreachable
-from boreal.load_aware_timeout import stretched_s
 from boreal.rpc.edge import calling
 from boreal.rpc.generated import compute_pb2_grpc
 from boreal.rpc.generated.compute_pb2 import ControlImportRequest, ImportChannel, ImportSource

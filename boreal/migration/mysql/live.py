@@ -6,6 +6,7 @@ import time
 from collections.abc import Sequence
 
 from boreal.client.control import Place
+from boreal.concurrency.waiting import wait_until
 from boreal.engines import MYSQL
 from boreal.migration.mysql import address, comparison, cutover, inventory
 from boreal.migration.mysql.accounts import read_accounts
@@ -20,7 +21,6 @@ from boreal.migration.mysql.time_zone import adopt_time_zones
 from boreal.migration.source import CopyInterrupted, Finding, Job, Status
 from boreal.operations.printable import printable
 from boreal.rpc.generated.compute_pb2 import ControlImportRequest, ImportChannel
-from boreal.waiting import wait_until
 
 _RESTART_S = 30.0
 

@@ -6,9 +6,8 @@ import re
 from dataclasses import dataclass
 from typing import Self
 
-from boreal import locales
 from boreal.client.control import Place
-from boreal.engines import POSTGRES, majors
+from boreal.engines import POSTGRES, locales, majors
 from boreal.engines.postgres import extensions
 from boreal.engines.postgres.build_choices import allowed_extensions
 from boreal.engines.postgres.installation import obtain, of_version

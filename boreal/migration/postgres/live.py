@@ -6,6 +6,7 @@ import time
 from collections.abc import Sequence
 
 from boreal.client.control import Place
+from boreal.concurrency.waiting import wait_until
 from boreal.engines.majors import Major
 from boreal.errors import BadUsage, BorealError, Failed, NotNow, ProcessFailed, Unreachable
 from boreal.migration.comparison import report_earlier_cutover
@@ -33,7 +34,6 @@ from boreal.migration.postgres.server import (
 from boreal.migration.postgres.tables import Table, read_sequences, read_tables, set_sequences
 from boreal.migration.postgres.verification import Verification
 from boreal.migration.source import DATABASE_NOTE, CopyInterrupted, Finding, Job, Status, note
-from boreal.waiting import wait_until
 
 _RESTART_S = 120.0
 _CONNECT_S = 30.0

@@ -19,7 +19,7 @@ def home_of(major: int) -> Path:
         return system
     if major in MAJORS:
         return of_version(MAJORS[major].bundled).home
-    from boreal import conda  # slow to import, and seldom needed
+    from boreal.installation import conda  # slow to import, and seldom needed
 
     home = cached_download(f"postgresql-{major}")
     conda.install([f"postgresql {major}.*"], home, remedy=f"Or install it in {system}")

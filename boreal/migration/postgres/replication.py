@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from psycopg import errors
 from psycopg.conninfo import make_conninfo
 
+from boreal.concurrency.waiting import wait_until
 from boreal.engines.postgres.relations import RELATIONS
 from boreal.errors import BadUsage, EngineError, NotNow, Unreachable
 from boreal.migration.postgres.server import (
@@ -25,7 +26,6 @@ from boreal.migration.postgres.server import (
     value,
 )
 from boreal.migration.postgres.tables import Published, Table
-from boreal.waiting import wait_until
 
 # ruff: noqa: S608 - a token has only hexadecimal digits
 

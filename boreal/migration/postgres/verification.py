@@ -15,6 +15,7 @@ from collections.abc import Callable, Collection
 
 from boreal.comparison import server as compared
 from boreal.comparison.table import Verdict
+from boreal.concurrency.waiting import wait_until
 from boreal.engines.postgres.relations import NAME_VERSIONS
 from boreal.errors import Failed, NotNow
 from boreal.migration.comparison import BASELINE, compare
@@ -24,7 +25,6 @@ from boreal.migration.postgres.replication import Replication, flushed_lsn
 from boreal.migration.postgres.server import Server, Session, column, run, value
 from boreal.migration.postgres.tables import Published, Table, read_tables
 from boreal.migration.source import Job, note
-from boreal.waiting import wait_until
 
 _POLL_S = 0.02
 _LEAST_WAIT_S = 10.0

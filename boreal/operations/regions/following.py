@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from boreal.client.control import ControlClient, if_reachable
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.errors import ProcessFailed
-from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.operations.printable import printable
 from boreal.operations.reporter import Reporter
 from boreal.rpc.generated.catalog_pb2 import ClusterState

@@ -11,11 +11,12 @@ from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import control_plane_runs
 from boreal.local.regions import linked_fleets, recorded_fleet
+from boreal.model.regions import DEFAULT_REGION, MAX_SECONDARIES, default_name, region_number
 from boreal.names import ENGINE_TITLES, FIRST
-from boreal.operations.prepare import UpOptions, former
+from boreal.operations.prepare import former
 from boreal.operations.regions import links
 from boreal.operations.reporter import Reporter
-from boreal.regions import DEFAULT_REGION, MAX_SECONDARIES, default_name, region_number
+from boreal.operations.up_options import UpOptions
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, Member
 
 

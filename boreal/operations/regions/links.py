@@ -9,8 +9,8 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 from boreal.client.control import Place, command_identity, connect, of_control_plane
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BadUsage, Failed, NotNow
-from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.local import allocation, cluster, ports, regions
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import command_line, control_plane_runs

@@ -602,7 +602,7 @@ class ClusterSpec(_message.Message):
     owner: _builtins.str
     """the object that manages it, such as a Kubernetes resource; 200 characters"""
     maintenance_window: _builtins.str
-    """ddd:hh24:mi-ddd:hh24:mi in UTC (boreal.maintenance); empty: the default one."""
+    """ddd:hh24:mi-ddd:hh24:mi in UTC (boreal.model.maintenance); empty: the default one."""
     auto_minor_upgrade: _builtins.bool
     """a pending upgrade is applied in that window"""
     fleet_installation: _builtins.str
@@ -837,7 +837,7 @@ class IntegrationSpec(_message.Message):
     iceberg_url: _builtins.str
     """never with a secret"""
     data_filter: _builtins.str
-    """boreal.data_filter; empty: all tables of `default_database`"""
+    """boreal.model.data_filter; empty: all tables of `default_database`"""
     default_database: _builtins.str
     """of PostgreSQL. For MySQL, an empty filter has all databases."""
     description: _builtins.str
@@ -1525,7 +1525,7 @@ Global___InstanceSpec: _TypeAlias = InstanceSpec  # noqa: Y015
 
 @_typing.final
 class CapacityRange(_message.Message):
-    """In Aurora capacity units (boreal.capacity), in steps of 0.5. A running instance has at least 0.5.
+    """In Aurora capacity units (boreal.model.capacity), in steps of 0.5. A running instance has at least 0.5.
     A minimum of 0 does not pause by itself: that is ClusterSpec.pause_after_s.
     """
 
@@ -2082,7 +2082,7 @@ class Placement(_message.Message):
     internal_reader_endpoint: _builtins.str
     """likewise, of the reader endpoint"""
     loopback_network: _builtins.int
-    """local runtime only: see boreal.loopback"""
+    """local runtime only: see boreal.model.loopback"""
     error: _builtins.str
     """why an instance could not be provided, while the others were"""
     global_host: _builtins.str

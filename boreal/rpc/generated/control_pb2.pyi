@@ -902,7 +902,7 @@ class ComputeHeartbeatResponse(_message.Message):
 
     @_builtins.property
     def host_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """the cluster's (boreal.host_names), which IAM tokens may name"""
+        """the cluster's (boreal.model.host_names), which IAM tokens may name"""
 
     def __init__(
         self,
@@ -1352,7 +1352,7 @@ class InstanceStatus(_message.Message):
     silent_ms: _builtins.int
     pid: _builtins.int
     identifier: _builtins.str
-    """as its user chose (boreal.identifiers); else `status.instance`"""
+    """as its user chose (boreal.model.identifiers); else `status.instance`"""
     @_builtins.property
     def status(self) -> _compute_pb2.ComputeStatus: ...
     def __init__(
@@ -1971,7 +1971,7 @@ class Event(_message.Message):
     took_ms: _builtins.int
     """of what ended with this event; else 0"""
     identifier: _builtins.str
-    """`instance` and `message` with the identifiers that users chose (boreal.identifiers)."""
+    """`instance` and `message` with the identifiers that users chose (boreal.model.identifiers)."""
     text: _builtins.str
     def __init__(
         self,

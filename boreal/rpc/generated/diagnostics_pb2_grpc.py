@@ -6,7 +6,7 @@ import warnings
 from boreal.rpc.generated import compute_pb2 as boreal_dot_rpc_dot_generated_dot_compute__pb2
 from boreal.rpc.generated import diagnostics_pb2 as boreal_dot_rpc_dot_generated_dot_diagnostics__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.71.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -19,14 +19,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in boreal/rpc/generated/diagnostics_pb2_grpc.py depends on'
+        + f' but the generated code in boreal/rpc/generated/diagnostics_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class DiagnosticsStub:
+class DiagnosticsStub(object):
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -47,7 +47,7 @@ class DiagnosticsStub:
                 _registered_method=True)
 
 
-class DiagnosticsServicer:
+class DiagnosticsServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def VerifyInstance(self, request, context):
@@ -86,7 +86,7 @@ def add_DiagnosticsServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Diagnostics:
+class Diagnostics(object):
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

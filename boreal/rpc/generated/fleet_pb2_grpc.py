@@ -5,7 +5,7 @@ import warnings
 
 from boreal.rpc.generated import fleet_pb2 as boreal_dot_rpc_dot_generated_dot_fleet__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.71.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in boreal/rpc/generated/fleet_pb2_grpc.py depends on'
+        + f' but the generated code in boreal/rpc/generated/fleet_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class StorageFleetStub:
+class StorageFleetStub(object):
     """Served by the control plane, for `boreal storage`. A node is added by starting it.
     """
 
@@ -52,7 +52,7 @@ class StorageFleetStub:
                 _registered_method=True)
 
 
-class StorageFleetServicer:
+class StorageFleetServicer(object):
     """Served by the control plane, for `boreal storage`. A node is added by starting it.
     """
 
@@ -105,7 +105,7 @@ def add_StorageFleetServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class StorageFleet:
+class StorageFleet(object):
     """Served by the control plane, for `boreal storage`. A node is added by starting it.
     """
 

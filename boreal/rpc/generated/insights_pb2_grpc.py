@@ -5,7 +5,7 @@ import warnings
 
 from boreal.rpc.generated import insights_pb2 as boreal_dot_rpc_dot_generated_dot_insights__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.71.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in boreal/rpc/generated/insights_pb2_grpc.py depends on'
+        + f' but the generated code in boreal/rpc/generated/insights_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class InsightsStub:
+class InsightsStub(object):
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -41,7 +41,7 @@ class InsightsStub:
                 _registered_method=True)
 
 
-class InsightsServicer:
+class InsightsServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def StreamSamples(self, request, context):
@@ -69,7 +69,7 @@ def add_InsightsServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Insights:
+class Insights(object):
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

@@ -6,7 +6,7 @@ import warnings
 from boreal.rpc.generated import region_data_pb2 as boreal_dot_rpc_dot_generated_dot_region__data__pb2
 from boreal.rpc.generated import storage_pb2 as boreal_dot_rpc_dot_generated_dot_storage__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.71.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -19,14 +19,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in boreal/rpc/generated/region_data_pb2_grpc.py depends on'
+        + f' but the generated code in boreal/rpc/generated/region_data_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class RegionDataStub:
+class RegionDataStub(object):
     """Every call fails with NotNow while the region cannot serve the source, and with BadUsage if it
     never will.
     """
@@ -64,7 +64,7 @@ class RegionDataStub:
                 _registered_method=True)
 
 
-class RegionDataServicer:
+class RegionDataServicer(object):
     """Every call fails with NotNow while the region cannot serve the source, and with BadUsage if it
     never will.
     """
@@ -141,7 +141,7 @@ def add_RegionDataServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class RegionData:
+class RegionData(object):
     """Every call fails with NotNow while the region cannot serve the source, and with BadUsage if it
     never will.
     """

@@ -6,7 +6,7 @@ import warnings
 from boreal.rpc.generated import catalog_pb2 as boreal_dot_rpc_dot_generated_dot_catalog__pb2
 from boreal.rpc.generated import regions_pb2 as boreal_dot_rpc_dot_generated_dot_regions__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.71.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -19,14 +19,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in boreal/rpc/generated/regions_pb2_grpc.py depends on'
+        + f' but the generated code in boreal/rpc/generated/regions_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class RegionsStub:
+class RegionsStub(object):
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -107,7 +107,7 @@ class RegionsStub:
                 _registered_method=True)
 
 
-class RegionsServicer:
+class RegionsServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def ListLinks(self, request, context):
@@ -296,7 +296,7 @@ def add_RegionsServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Regions:
+class Regions(object):
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

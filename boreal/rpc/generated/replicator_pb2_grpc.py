@@ -6,7 +6,7 @@ import warnings
 from boreal.rpc.generated import region_port_pb2 as boreal_dot_rpc_dot_generated_dot_region__port__pb2
 from boreal.rpc.generated import replicator_pb2 as boreal_dot_rpc_dot_generated_dot_replicator__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.71.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -19,14 +19,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in boreal/rpc/generated/replicator_pb2_grpc.py depends on'
+        + f' but the generated code in boreal/rpc/generated/replicator_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class ReplicatorStub:
+class ReplicatorStub(object):
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -87,7 +87,7 @@ class ReplicatorStub:
                 _registered_method=True)
 
 
-class ReplicatorServicer:
+class ReplicatorServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def ListBackups(self, request, context):
@@ -225,7 +225,7 @@ def add_ReplicatorServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Replicator:
+class Replicator(object):
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

@@ -5,7 +5,7 @@ import warnings
 
 from boreal.rpc.generated import storage_pb2 as boreal_dot_rpc_dot_generated_dot_storage__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.71.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in boreal/rpc/generated/storage_pb2_grpc.py depends on'
+        + f' but the generated code in boreal/rpc/generated/storage_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class StorageLogStub:
+class StorageLogStub(object):
     """---------------------------------------------------------------------------------------------
     WAL
     ---------------------------------------------------------------------------------------------
@@ -84,7 +84,7 @@ class StorageLogStub:
                 _registered_method=True)
 
 
-class StorageLogServicer:
+class StorageLogServicer(object):
     """---------------------------------------------------------------------------------------------
     WAL
     ---------------------------------------------------------------------------------------------
@@ -215,7 +215,7 @@ def add_StorageLogServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class StorageLog:
+class StorageLog(object):
     """---------------------------------------------------------------------------------------------
     WAL
     ---------------------------------------------------------------------------------------------
@@ -465,7 +465,7 @@ class StorageLog:
             _registered_method=True)
 
 
-class StoragePagesStub:
+class StoragePagesStub(object):
     """---------------------------------------------------------------------------------------------
     Pages
     ---------------------------------------------------------------------------------------------
@@ -554,7 +554,7 @@ class StoragePagesStub:
                 _registered_method=True)
 
 
-class StoragePagesServicer:
+class StoragePagesServicer(object):
     """---------------------------------------------------------------------------------------------
     Pages
     ---------------------------------------------------------------------------------------------
@@ -764,7 +764,7 @@ def add_StoragePagesServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class StoragePages:
+class StoragePages(object):
     """---------------------------------------------------------------------------------------------
     Pages
     ---------------------------------------------------------------------------------------------
@@ -1176,7 +1176,7 @@ class StoragePages:
             _registered_method=True)
 
 
-class BundlesStub:
+class BundlesStub(object):
     """---------------------------------------------------------------------------------------------
     Bundles: what a compute node needs besides pages and WAL (pg_control, CLOG, relation maps, ...)
     ---------------------------------------------------------------------------------------------
@@ -1225,7 +1225,7 @@ class BundlesStub:
                 _registered_method=True)
 
 
-class BundlesServicer:
+class BundlesServicer(object):
     """---------------------------------------------------------------------------------------------
     Bundles: what a compute node needs besides pages and WAL (pg_control, CLOG, relation maps, ...)
     ---------------------------------------------------------------------------------------------
@@ -1327,7 +1327,7 @@ def add_BundlesServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Bundles:
+class Bundles(object):
     """---------------------------------------------------------------------------------------------
     Bundles: what a compute node needs besides pages and WAL (pg_control, CLOG, relation maps, ...)
     ---------------------------------------------------------------------------------------------

@@ -8,14 +8,14 @@ from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from typing import Any, NoReturn
 
+from boreal.concurrency.tasks import Backoff
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import BorealError, CorruptWal, StaleEpoch, UnknownOutcome
 from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
 from boreal.rpc.request_streams import keep_peer_status
-from boreal.tasks import Backoff
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId, format_lsn
-from boreal.waiting import until_beat_s
 from compute_node.engines.live_wal import local_call
 from compute_node.engines.live_wal.log_source import LogSource
 

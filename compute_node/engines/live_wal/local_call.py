@@ -1,8 +1,8 @@
 """The Follow call over a Unix socket, for a reader on the writer's machine.
 
 It carries the same messages as gRPC at a third of the CPU time, which there is taken from the
-writer. The reader sends framed FollowerReports (`boreal.frames`). Each frame of the writer is one
-byte and then a LogPiece, or the Error that ends the call.
+writer. The reader sends framed FollowerReports (`boreal.rpc.frames`). Each frame of the writer is
+one byte and then a LogPiece, or the Error that ends the call.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from boreal.errors import BorealError, MalformedRequest, UnknownOutcome
-from boreal.frames import FrameReader, frame
 from boreal.observability import logs
 from boreal.rpc import framed_streams
 from boreal.rpc.edge import error_from_wire, error_to_wire, expected
+from boreal.rpc.frames import FrameReader, frame
 from boreal.rpc.generated.common_pb2 import Error
 from boreal.rpc.generated.compute_pb2 import FollowerReport, LogPiece
 

@@ -7,6 +7,7 @@ import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable
 from typing import NamedTuple
 
+from boreal.concurrency.waiting import until_beat_s
 from boreal.engines.postgres.wal.boundaries import RecordEnds
 from boreal.errors import (
     MalformedRequest,
@@ -18,7 +19,6 @@ from boreal.errors import (
 from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId, format_lsn
-from boreal.waiting import until_beat_s
 from compute_node.engines.injected_faults import BlockedReader
 from compute_node.engines.live_wal.pacing import Pacing
 from compute_node.engines.live_wal.remote_apply import RemoteApply

@@ -11,6 +11,7 @@ import hashlib
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
+from boreal.concurrency.threads import in_thread
 from boreal.engines.mysql.volume_state import Replayer, VolumeState
 from boreal.errors import (
     BelowLogStart,
@@ -21,7 +22,6 @@ from boreal.errors import (
     StaleEpoch,
 )
 from boreal.observability import logs
-from boreal.threads import in_thread
 from boreal.types import Epoch, Lsn, Timeline, format_lsn
 from compute_node.storage.bundle_choice import BundleChoice
 from compute_node.storage.client import BundleFile, BundleManifest

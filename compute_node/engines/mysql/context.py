@@ -11,12 +11,12 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import NoReturn
 
+from boreal.concurrency.tasks import task_group
+from boreal.concurrency.threads import in_thread
+from boreal.concurrency.waiting import until_beat_s
 from boreal.engines.mysql.binaries import MysqlBinaries
 from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2
-from boreal.tasks import task_group
-from boreal.threads import in_thread
-from boreal.waiting import until_beat_s
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig
 from compute_node.engines.injected_faults import Fault

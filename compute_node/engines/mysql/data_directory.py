@@ -7,9 +7,9 @@ import uuid
 from dataclasses import dataclass
 from pathlib import Path
 
-from boreal.accounts import Account
 from boreal.engines.mysql import items, redo_file
 from boreal.engines.mysql.volume_state import VolumeState
+from boreal.system.accounts import Account
 from boreal.types import VolumeId
 from compute_node.engines.mysql.server.session import Session
 from compute_node.removal import remove_tree

@@ -16,12 +16,12 @@ from typing import Any, NoReturn
 import pymysql
 from prometheus_client import Metric
 
+from boreal.concurrency.tasks import Spawn, Stopwatch, task_group
 from boreal.engines.mysql.binaries import MysqlBinaries
 from boreal.errors import BadUsage, BorealError, NotNow, NotWriter, StaleEpoch
 from boreal.observability import logs
 from boreal.rpc.edge import volume_ref
 from boreal.rpc.generated import compute_pb2
-from boreal.tasks import Spawn, Stopwatch, task_group
 from boreal.types import Epoch, Lsn, NodeName, format_lsn
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig

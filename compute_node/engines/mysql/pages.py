@@ -14,11 +14,11 @@ from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
 from typing import NoReturn
 
-from boreal.accounts import Account
 from boreal.engines.mysql.items import PAGE_BYTES, fork_of
 from boreal.errors import BorealError, StaleEpoch
 from boreal.observability import logs
 from boreal.observability.histogram import Durations
+from boreal.system.accounts import Account
 from boreal.types import BlockNumber, Epoch, Lsn, record_end_before
 from compute_node.engines.mysql.shim import PAGE_REQUEST, PAGE_STATUS
 from compute_node.shipping.read_point import await_servable

@@ -18,12 +18,12 @@ from typing import Final, NoReturn
 
 from prometheus_client import Metric
 
+from boreal.concurrency.tasks import Stopwatch, task_group
 from boreal.errors import BorealError, Internal, Moved, ProcessFailed
 from boreal.observability import logs
 from boreal.rpc.edge import volume_ref
 from boreal.rpc.generated import compute_pb2
 from boreal.rpc.identity import AUTHORITY_FILE
-from boreal.tasks import Stopwatch, task_group
 from boreal.types import Lsn, format_lsn
 from compute_node.engines.mysql import plugin, shim
 from compute_node.engines.mysql.bundles import DurableState

@@ -10,15 +10,15 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NoReturn, cast
 
+from boreal.concurrency.tasks import TaskGroup
+from boreal.concurrency.waiting import until_beat_s
 from boreal.engines.mysql.items import Framer
 from boreal.engines.mysql.volume_state import Replayer, VolumeState
 from boreal.engines.postgres.wal.boundaries import RecordEnds
 from boreal.errors import Internal, ProcessFailed, StaleEpoch
-from boreal.frames import MAX_APPEND_BYTES
 from boreal.quorum import RecoveryPlan
-from boreal.tasks import TaskGroup
+from boreal.rpc.frames import MAX_APPEND_BYTES
 from boreal.types import Lsn
-from boreal.waiting import until_beat_s
 from compute_node.cluster_view import ClusterView
 from compute_node.engines.mysql.bundles import Bundle, DurableState
 from compute_node.engines.mysql.context import InstanceContext, Server

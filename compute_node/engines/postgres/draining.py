@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 
-from boreal.load_aware_timeout import LoadAwareTimeout
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.observability import logs
 from boreal.types import format_lsn
 from compute_node.config import ADMIN, INTEGRATION, ComputeConfig

@@ -21,6 +21,7 @@ from typing import Any, NoReturn
 
 from prometheus_client import Metric
 
+from boreal.concurrency.tasks import Spawn, Tasks, task_group
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import (
     NotWriter,
@@ -29,7 +30,6 @@ from boreal.errors import (
 )
 from boreal.rpc.edge import identity_directory, volume_ref
 from boreal.rpc.generated import compute_pb2
-from boreal.tasks import Spawn, Tasks, task_group
 from boreal.types import Epoch, Lsn, NodeName, VolumeId
 from compute_node.cluster_view import ClusterView
 from compute_node.config import INTEGRATION, ComputeConfig

@@ -21,11 +21,11 @@ from typing import Final, NoReturn
 
 import psycopg
 
+from boreal.concurrency.threads import in_thread
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import CorruptData
 from boreal.observability import logs
-from boreal.threads import in_thread
 from boreal.types import Lsn, parse_lsn, wal_file_name, wal_segment_start
-from boreal.waiting import until_beat_s
 from compute_node.engines.postgres.cache_reuse.files import MAX_LOG_BYTES
 from compute_node.engines.postgres.server import control_file
 from compute_node.engines.postgres.server.server import Postgres

@@ -9,10 +9,10 @@ from functools import partial
 
 import psycopg
 
+from boreal.concurrency.tasks import Spawn, Stopwatch
 from boreal.errors import StaleEpoch
 from boreal.observability import logs
 from boreal.quorum import RecoveryPlan
-from boreal.tasks import Spawn, Stopwatch
 from boreal.types import Epoch, format_lsn
 from compute_node.cluster_view import ClusterView
 from compute_node.engines.master_password import follow_fleet

@@ -7,10 +7,10 @@ import time
 from collections.abc import Callable
 from typing import NoReturn
 
+from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import Internal
+from boreal.model.replay_lag import ReplayLag
 from boreal.observability import logs
-from boreal.replay_lag import ReplayLag
-from boreal.tasks import TaskGroup
 from boreal.types import Epoch, Lsn, format_lsn
 from compute_node.cluster_view import ClusterView
 from compute_node.engines.live_wal.follower import Follower, Progress

@@ -9,9 +9,9 @@ from collections.abc import (
 from contextlib import suppress
 from typing import NoReturn
 
+from boreal.concurrency.waiting import until_beat_s
 from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2
-from boreal.waiting import until_beat_s
 from compute_node.cluster_view import ClusterView
 from compute_node.engines.injected_faults import Crash, Fault, ReplicaFailure
 from compute_node.engines.postgres.context import InstanceContext

@@ -8,15 +8,15 @@ from typing import NoReturn
 
 import psycopg
 
-from boreal.disk_space import Space
+from boreal.concurrency.tasks import TaskGroup
+from boreal.concurrency.waiting import until_beat_s
 from boreal.engines.postgres.timelines import timelines_of
 from boreal.engines.postgres.wal.boundaries import RecordEnds
 from boreal.errors import DiskFull, Internal, NotNow, Unreachable
+from boreal.model.disk_space import Space
 from boreal.observability import logs
 from boreal.quorum import RecoveryPlan
-from boreal.tasks import TaskGroup
 from boreal.types import Lsn, Timeline, format_lsn
-from boreal.waiting import until_beat_s
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig
 from compute_node.engines.live_wal.publisher import Publisher

@@ -5,7 +5,7 @@
 #include <stdint.h>
 #include <sys/statfs.h>
 
-enum { MAX_HEADROOM_BYTES = 512 << 20 }; /* as in boreal/disk_space.py */
+enum { MAX_HEADROOM_BYTES = 512 << 20 }; /* as in boreal/model/disk_space.py */
 
 /* Whether the data directory's disk has `bytes` more than `percent` of its headroom. */
 static inline bool

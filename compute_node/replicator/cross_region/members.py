@@ -6,11 +6,11 @@ import asyncio
 from collections.abc import Callable, Coroutine, Hashable, Iterable
 from typing import Any, Final
 
+from boreal.concurrency.tasks import TaskGroup, cause_of
 from boreal.errors import NotNow, UnknownVolume
 from boreal.observability import logs
 from boreal.quorum.terms import Term
 from boreal.rpc.generated.replicator_pb2 import MemberReport, MemberTask
-from boreal.tasks import TaskGroup, cause_of
 from boreal.types import Epoch, format_lsn
 from compute_node.replicator.context import Context
 from compute_node.replicator.cross_region.primary import Primary

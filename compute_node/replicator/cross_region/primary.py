@@ -9,6 +9,7 @@ from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from typing import Final, NoReturn
 
+from boreal.concurrency.tasks import Backoff, cause_of, task_group
 from boreal.errors import BadUsage, BorealError, Internal, NotNow
 from boreal.observability import logs
 from boreal.quorum import RecoveryPlan
@@ -17,7 +18,6 @@ from boreal.rpc.generated.compute_pb2 import SecondaryProgress
 from boreal.rpc.generated.region_data_pb2 import WalAck
 from boreal.rpc.generated.regions_pb2 import MemberState
 from boreal.rpc.generated.replicator_pb2 import MemberTask
-from boreal.tasks import Backoff, cause_of, task_group
 from boreal.types import Lsn, VolumeId, wal_segment_start
 from compute_node.replicator.context import Context, Traffic
 from compute_node.replicator.cross_region.final_wal import FinalWal

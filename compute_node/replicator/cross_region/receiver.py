@@ -13,8 +13,8 @@ from typing import Final, NoReturn
 from boreal.errors import CorruptData, Internal
 from boreal.quorum import Lineage
 from boreal.rpc.generated.region_data_pb2 import WalAck
+from boreal.system.wall_clock import newest_reading_us
 from boreal.types import Lsn, format_lsn
-from boreal.wall_clock import newest_reading_us
 from compute_node.replicator.cross_region.upstream import Upstream
 from compute_node.replicator.replica_volume import ReplicaVolume
 

@@ -8,15 +8,15 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final, NamedTuple, NoReturn
 
+from boreal.concurrency.tasks import Backoff, cause_of, task_group
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import BelowLogStart, BorealError, StaleEpoch
 from boreal.observability import logs
 from boreal.quorum import terms
 from boreal.rpc.generated.region_data_pb2 import WalAck
 from boreal.rpc.generated.regions_pb2 import MemberState
 from boreal.rpc.generated.replicator_pb2 import MemberReport, MemberTask
-from boreal.tasks import Backoff, cause_of, task_group
 from boreal.types import Lsn, format_lsn
-from boreal.waiting import until_beat_s
 from compute_node.replicator.context import Context
 from compute_node.replicator.cross_region.bundle_copy import BundleCopy
 from compute_node.replicator.cross_region.primary import CONNECTED_S

@@ -12,12 +12,12 @@ from contextlib import aclosing
 from typing import Final, NoReturn
 
 from boreal import engines
+from boreal.concurrency.tasks import Stopwatch, task_group
 from boreal.errors import BadUsage, BorealError, Failed, NoBundle, NotNow, StaleEpoch
 from boreal.observability import logs
 from boreal.rpc.generated import control_pb2
 from boreal.rpc.generated.region_data_pb2 import DataSource, WalAck
 from boreal.rpc.generated.regions_pb2 import GlobalCluster
-from boreal.tasks import Stopwatch, task_group
 from boreal.types import Lsn, format_lsn, record_end_before, wal_segment_start
 from compute_node.replicator import fill_steps
 from compute_node.replicator.cross_region.bundle_copy import BundleCopy

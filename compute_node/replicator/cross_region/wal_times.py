@@ -5,8 +5,8 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import Final, NamedTuple
 
+from boreal.system.wall_clock import newest_reading_us
 from boreal.types import Lsn
-from boreal.wall_clock import newest_reading_us
 
 _MAX_RANGES: Final = 2048
 _PRECISION: Final = 16

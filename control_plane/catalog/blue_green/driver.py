@@ -13,12 +13,12 @@ from boreal.client.blue_green import (
     SWITCHING_OVER,
     is_active,
 )
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout, stretched_s
+from boreal.concurrency.tasks import raise_if_cancelled
 from boreal.errors import DiskFull, NotNow, UnknownCall
-from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import BlueGreen, ClusterSpec
 from boreal.rpc.generated.compute_pb2 import BlueGreenRequest, BlueGreenResponse
-from boreal.tasks import raise_if_cancelled
 from boreal.types import Lsn, VolumeId
 from control_plane.catalog.blue_green import model, rules, transitions
 from control_plane.catalog.store import Catalog, Entry, now_ms

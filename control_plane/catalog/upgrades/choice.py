@@ -9,7 +9,7 @@ from boreal.client.upgrades import UNDER_WAY, title
 from boreal.engines import MYSQL, majors
 from boreal.engines.versions import check_major, is_version, release_of
 from boreal.errors import BadUsage
-from boreal.maintenance import Window
+from boreal.model.maintenance import Window
 from boreal.rpc.generated.catalog_pb2 import (
     BlueGreen,
     ClusterSpec,

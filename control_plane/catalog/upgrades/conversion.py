@@ -5,9 +5,9 @@ from __future__ import annotations
 from copy import deepcopy
 from typing import Final, NamedTuple
 
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.engines import majors
 from boreal.errors import BadUsage, BorealError, NotNow, Refused, UnknownCall
-from boreal.load_aware_timeout import stretched_s
 from boreal.rpc.generated.catalog_pb2 import Configuration, Upgrade
 from boreal.rpc.generated.compute_pb2 import CheckUpgradeRequest
 from boreal.rpc.generated.control_pb2 import VolumeCreatedRequest

@@ -9,8 +9,8 @@ from dataclasses import replace
 from typing import Final
 
 from boreal.client.upgrades import BUSY, UNDER_WAY, is_major
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BadUsage, NotNow
-from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.names import MAX_INSTANCES
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, EngineBuild, Upgrade, UpgradeRequest

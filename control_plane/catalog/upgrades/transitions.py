@@ -28,7 +28,7 @@ from typing import Final
 from boreal.client.capacity import add_instance
 from boreal.client.upgrades import UNDER_WAY, is_major, title
 from boreal.errors import BadUsage, Internal, NotNow
-from boreal.maintenance import Window
+from boreal.model.maintenance import Window
 from boreal.names import LAST_TIER
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, EngineBuild, InstanceSpec, Upgrade
 from control_plane.catalog.plan import Observed

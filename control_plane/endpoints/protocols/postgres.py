@@ -16,9 +16,9 @@ import struct
 from collections.abc import Iterable
 from contextlib import suppress
 
+from boreal.concurrency.tasks import TaskGroup
 from boreal.observability import logs
 from boreal.rpc.via import host_for
-from boreal.tasks import TaskGroup
 from control_plane.endpoints.pending_connection import PendingConnection
 from control_plane.endpoints.protocols import Refusal, Request
 

@@ -19,16 +19,16 @@ import uvloop
 from grpc import aio
 
 from boreal.client.catalog import CatalogClient
+from boreal.concurrency.load_aware_timeout import stretched_s
+from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import BadUsage, BorealError, Unreachable
-from boreal.files import allow_open_files
-from boreal.load_aware_timeout import stretched_s
 from boreal.names import ENVIRONMENT_PREFIX, FIRST, HOST
 from boreal.observability import logs
 from boreal.observability.metrics import served
 from boreal.rpc.generated.catalog_pb2 import CatalogListing
 from boreal.rpc.options import identity_options, take_identity
-from boreal.syscalls import pidfd_open
-from boreal.tasks import TaskGroup
+from boreal.system.files import allow_open_files
+from boreal.system.syscalls import pidfd_open
 from control_plane.endpoints.clone_endpoints import CatalogWatcher, ClusterEndpoints
 from control_plane.endpoints.listeners import Addresses
 from control_plane.endpoints.rehearsal.dns_server import DnsServer

@@ -11,12 +11,12 @@ from typing import Final, NoReturn
 
 from prometheus_client import Metric
 
-from boreal.host_names import HostNames
-from boreal.loopback import Hosts
+from boreal.concurrency.tasks import TaskGroup
+from boreal.model.host_names import HostNames
+from boreal.model.loopback import Hosts
 from boreal.observability import logs
 from boreal.observability.metrics import gauge
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
-from boreal.tasks import TaskGroup
 from control_plane.endpoints.clone_endpoints import ClusterEndpoints
 from control_plane.endpoints.load_balancing import Routing, Selection
 from control_plane.endpoints.metrics import endpoint_metrics

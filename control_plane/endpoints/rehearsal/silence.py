@@ -13,8 +13,8 @@ import socket
 from contextlib import closing, suppress
 from typing import Final
 
+from boreal.concurrency.tasks import TaskGroup
 from boreal.rpc.via import host_for
-from boreal.tasks import TaskGroup
 from control_plane.endpoints.load_balancing import Route
 
 SILENT_S: Final = 15 * 60.0

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from boreal.host_names import HostNames, cluster_label, instance_label
-from boreal.identifiers import find_instance
-from boreal.loopback import Hosts
+from boreal.model.host_names import HostNames, cluster_label, instance_label
+from boreal.model.identifiers import find_instance
+from boreal.model.loopback import Hosts
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
 
 

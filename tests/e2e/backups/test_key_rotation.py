@@ -10,10 +10,10 @@ import subprocess
 import pytest
 
 from boreal.client.control import RemoteCluster
-from boreal.encryption import Keys
 from boreal.local.master_key import fingerprints_on
 from boreal.operations.retention import default_retention
 from boreal.rpc.identity import Identity
+from boreal.security.encryption import Keys
 from tests.e2e.backups.helpers import archive_directory, await_restorable, cluster_of, refused
 from tests.e2e.disks import whole
 from tests.e2e.local import NODES, local_cluster

@@ -18,8 +18,8 @@ from botocore.exceptions import ClientError
 from psycopg.conninfo import make_conninfo
 
 from aws_api.records import Records, Secret
-from boreal.identifiers import identifier_of
-from boreal.instance_size import Size
+from boreal.model.identifiers import identifier_of
+from boreal.model.instance_size import Size
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, ClusterState, InstanceSize
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.rds import (

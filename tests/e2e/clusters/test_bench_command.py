@@ -15,9 +15,9 @@ import psutil
 import pytest
 
 from bench.plan import BULK_SYSTEMS, BulkTask
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import ProcessFailed
 from boreal.local.processes import LocalProcesses
-from boreal.waiting import wait_until
 from compute_node.engines.postgres.server.configuration import shared_buffers_mib
 from tests.support.services import require
 from tests.support.waiting import TIMEOUT_S

@@ -14,7 +14,11 @@ import psutil
 import psycopg
 import pytest
 
+from boreal.client.aws import AwsClient
+from boreal.errors import BadUsage
+from boreal.operations.aws import environment
 from boreal.testing.postgres import PostgresTemplate
+from boreal.testing.requirements import Requirements
 from tests.e2e.clones import names
 from tests.support.waiting import TIMEOUT_S, until
 
@@ -44,14 +48,18 @@ def boreal_prepare():
 """
 
 ISOLATED = """
-import psycopg, pytest
+import boto3, psycopg, pytest
 
 @pytest.mark.parametrize("rows", [1, 50_000, 1])
-def test_is_alone(boreal_database, worker_id, rows):
+def test_is_alone(boreal_database, boreal_aws, worker_id, rows):
     connection = psycopg.connect(boreal_database)  # left open, in a transaction
     connection.execute("insert into orders select from generate_series(1, %s)", [rows])
     connection.commit()
     assert connection.execute("select count(*), max(id) from orders").fetchone() == (rows + 1,) * 2
+    data, target = boto3.client("rds-data"), boreal_aws.data_api_options
+    found = data.execute_statement(sql="select count(*), current_database() from orders", **target)
+    assert found["records"] == [[{"longValue": rows + 1}, {"stringValue": connection.info.dbname}]]
+    data.begin_transaction(**target)  # left open, too
     with open(f"servers-{worker_id}", "a") as file:
         print(connection.execute("select pg_postmaster_start_time()").fetchone()[0], file=file)
 """
@@ -60,9 +68,19 @@ KILLED = """
 import os, signal
 from boreal.testing import Cluster
 
-def test_is_killed(boreal_database):
+def test_is_killed(boreal_aws):
     with Cluster():
         os.killpg(0, signal.SIGKILL)
+"""
+
+CHOSEN = """
+import psycopg
+
+def test_has_icu_and_auroras_order(boreal_database):
+    with psycopg.connect(boreal_database) as connection:
+        assert connection.info.server_version // 10_000 == 18
+        query = "select 'apple' < 'Banana', 'a' < 'B' collate \\"en-x-icu\\""
+        assert connection.execute(query).fetchone() == (True, True)
 """
 
 
@@ -111,7 +129,26 @@ def test_a_killed_pytest_leaves_no_clone_snapshot_or_fleet(cluster, tmp_path, te
     assert run.returncode == -9, run.stdout + run.stderr
     until(lambda: left_in(temporary) == [])
     assert names(cluster) == ["main"]
+    with closing(AwsClient(environment(cluster.config))) as aws:
+        listed = aws.call("secretsmanager", "list_secrets", IncludePlannedDeletion=True)
+    assert [each for each in listed["SecretList"] if each["Name"].startswith("test-")] == []
     assert cluster.query("select datname from pg_database order by 1") == databases
+
+
+@pytest.mark.long  # that the options are never ignored: the next test
+def test_a_throwaway_fleet_has_the_chosen_version_and_locale(tmp_path, temporary):
+    options = ("--boreal-engine-version", "18", "--boreal-locale", "en_US.UTF-8")
+    run = run_pytest(tmp_path, temporary, CHOSEN, *options)
+    assert "1 passed" in run.stdout, run.stdout + run.stderr
+
+
+def test_a_cluster_is_used_only_if_it_has_the_required_version_and_locale(cluster):
+    Requirements(engine="postgres", engine_version="16", locale="C.UTF-8").check(cluster.config)
+    assert Requirements(engine="postgres").accepts_default_fleet(cluster.config)
+    for wrong in ({"engine": "mysql"}, {"engine_version": "18"}, {"locale": "C"}):
+        assert not Requirements(**wrong).accepts_default_fleet(cluster.config)
+        with pytest.raises(BadUsage, match="but the cluster to clone"):
+            Requirements(**wrong).check(cluster.config)
 
 
 def test_a_drop_ends_only_a_session_that_has_locked_the_database(cluster):

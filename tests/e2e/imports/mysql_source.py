@@ -6,8 +6,8 @@ import threading
 from contextlib import contextmanager
 from dataclasses import replace
 
-from boreal import conda
 from boreal.engines.downloads import cached_download
+from boreal.installation import conda
 from boreal.local.cluster import directory_of
 from tests.e2e.imports.json_output import checked_json
 from tests.e2e.mysql.cluster import MysqlCluster, rows

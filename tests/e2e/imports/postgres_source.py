@@ -7,11 +7,11 @@ from contextlib import contextmanager
 import psycopg
 from psycopg import sql
 
-from boreal.accounts import Account
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.local.cluster import directory_of
 from boreal.local.ports import free_ports
 from boreal.migration.postgres.programs import home_of
+from boreal.system.accounts import Account
 from tests.e2e.imports.json_output import checked_json
 from tests.e2e.local import LocalCluster
 from tests.support.stock_postgres import stock_postgres

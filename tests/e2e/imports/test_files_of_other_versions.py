@@ -11,9 +11,9 @@ import shutil
 
 import pytest
 
-from boreal.accounts import Account
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.migration.postgres.programs import home_of
+from boreal.system.accounts import Account
 from tests.e2e.imports.postgres_files import DATABASE, assert_imports, client, fill
 from tests.support.stock_postgres import stock_postgres
 

@@ -13,7 +13,7 @@ import psutil
 import psycopg
 import pytest
 
-from boreal.files import OPEN_FILES
+from boreal.system.files import OPEN_FILES
 from boreal.types import PAGE_BYTES
 from tests.e2e.local import LocalCluster
 from tests.support.waiting import TIMEOUT_S

@@ -10,7 +10,7 @@ import shutil
 import psycopg
 import pytest
 
-from boreal import locales
+from boreal.engines import locales
 from boreal.engines.postgres.installation import bundled
 from tests.e2e.local import LocalCluster, fleet_directory
 

@@ -12,8 +12,8 @@ from functools import partial
 import psycopg
 import pytest
 
+from boreal.model.settings_store import SettingsStore
 from boreal.names import CONTROL
-from boreal.settings_store import SettingsStore
 from tests.e2e.local import LocalCluster
 from tests.e2e.roles import ask_control, await_replay, settled
 from tests.support.stock_postgres import stock_postgres

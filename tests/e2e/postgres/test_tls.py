@@ -24,10 +24,9 @@ import psycopg
 import pytest
 from grpc import aio
 
-from boreal.certificates import issue
-from boreal.frames import FrameReader, frame
 from boreal.names import HOST
 from boreal.rpc.edge import volume_ref
+from boreal.rpc.frames import FrameReader, frame
 from boreal.rpc.generated import (
     compute_pb2,
     compute_pb2_grpc,
@@ -37,6 +36,7 @@ from boreal.rpc.generated import (
     storage_pb2_grpc,
 )
 from boreal.rpc.identity import PEER_NAME, Identity
+from boreal.security.certificates import issue
 from boreal.types import VolumeId
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.local import LocalCluster

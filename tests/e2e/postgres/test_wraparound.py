@@ -11,9 +11,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from boreal.cached_files import mark_checked
 from boreal.engines.postgres.binaries import find_binaries
 from boreal.engines.postgres.trial_start import trial_start
+from boreal.system.cached_files import mark_checked
 from boreal.types import parse_lsn
 from tests.e2e.clones import clone
 from tests.e2e.local import LocalCluster, fleet_directory

@@ -10,12 +10,12 @@ import socket
 import ssl
 from contextlib import suppress
 
-from boreal.certificates import issue
-from boreal.frames import frame
 from boreal.names import HOST, REPLICATOR
 from boreal.rpc.edge import volume_ref
+from boreal.rpc.frames import frame
 from boreal.rpc.generated.storage_pb2 import AppendRequest, GetPagesRequest, PageCall
 from boreal.rpc.identity import PEER_NAME
+from boreal.security.certificates import issue
 from tests.support.waiting import TIMEOUT_S
 
 PEER, DATABASE = ("tls.crt", "tls.key"), ("server.crt", "server.key")

@@ -12,8 +12,8 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from boreal.engines import MYSQL, POSTGRES
+from boreal.model.regions import RPO_SETTING
 from boreal.names import REPLICATOR
-from boreal.regions import RPO_SETTING
 from tests.e2e.mysql.cluster import rows
 from tests.e2e.regions.test_global_endpoint import global_sessions_move
 from tests.e2e.roles import await_answer, settled

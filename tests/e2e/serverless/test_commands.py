@@ -10,10 +10,10 @@ from unittest.mock import ANY
 
 import pytest
 
-from boreal.capacity import size_of
 from boreal.client.capacity import range_of
-from boreal.instance_size import read_size
 from boreal.local import pending_change
+from boreal.model.capacity import size_of
+from boreal.model.instance_size import read_size
 from boreal.rpc.generated.catalog_pb2 import ClusterState
 from tests.e2e.clones import created
 from tests.e2e.local import LocalCluster, local_cluster

@@ -7,9 +7,9 @@ import signal
 
 import pytest
 
-from boreal.capacity import CapacityRange
 from boreal.client.capacity import set_range
 from boreal.client.catalog import CatalogClient
+from boreal.model.capacity import CapacityRange
 from boreal.rpc.edge import open_channel
 from boreal.rpc.generated.control_pb2_grpc import ControlStub
 from tests.integration.control_plane.test_control_process import control_process

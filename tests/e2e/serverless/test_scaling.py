@@ -13,7 +13,7 @@ from urllib.request import urlopen
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from boreal.capacity import SCALE_DOWN_SETTING
+from boreal.model.capacity import SCALE_DOWN_SETTING
 from tests.e2e.clones import created
 from tests.e2e.serverless.builds import NEW
 from tests.support.waiting import until

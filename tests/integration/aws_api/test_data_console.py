@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from aws_api.wire.errors import AwsError
-from boreal.tasks import TaskGroup
+from boreal.concurrency.tasks import TaskGroup
 from boreal_console.sql.data_api import DataApiSession
 from boreal_console.sql.execution import Outcome
 from tests.support.aws_api.data_client import data_client

@@ -12,7 +12,7 @@ from contextlib import suppress
 
 import pytest
 
-from boreal.waiting import wait_until
+from boreal.concurrency.waiting import wait_until
 from tests.support.aws_api.data_client import DataClient, data_client
 from tests.support.stock_postgres import StockPostgres, stock_postgres
 from tests.support.waiting import TIMEOUT_S, until

@@ -15,13 +15,13 @@ from typing import Any
 
 import pytest
 
-from boreal.certificates import issue
 from boreal.local import allocation, cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
 from boreal.names import CONTROL
 from boreal.rpc.generated import control_pb2
+from boreal.security.certificates import issue
 from tests.support.cli.kit import SLEEPER, Control, boreal, boreal_meanwhile, serving
 from tests.unit.shared.test_certificates import certificate, host_names
 

@@ -20,6 +20,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
+from boreal.concurrency.waiting import wait_until
 from boreal.engines.postgres.installation import BUNDLED, bundled
 from boreal.errors import BadUsage, ProcessFailed
 from boreal.local import allocation, cluster, ports
@@ -28,10 +29,10 @@ from boreal.local.processes import LocalProcesses
 from boreal.names import HOST
 from boreal.observability import log_files
 from boreal.operations.lifecycle import bring_up, take_down
-from boreal.operations.prepare import UpOptions, prepare_config
+from boreal.operations.prepare import prepare_config
 from boreal.operations.reporter import Silent
 from boreal.operations.starting import Start
-from boreal.waiting import wait_until
+from boreal.operations.up_options import UpOptions
 from boreal_cli.main import main
 from tests.support.cli.kit import boreal
 from tests.support.waiting import TIMEOUT_S

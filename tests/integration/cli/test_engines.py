@@ -10,8 +10,9 @@ import pytest
 
 from boreal.local import allocation, cluster
 from boreal.local.processes import LocalProcesses
-from boreal.operations.prepare import UpOptions, prepare_config
+from boreal.operations.prepare import prepare_config
 from boreal.operations.reporter import Silent
+from boreal.operations.up_options import UpOptions
 from tests.support.cli.kit import boreal
 from tests.support.mysql_server import mysql_binaries
 

@@ -16,6 +16,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.command_lines import command_line
@@ -24,7 +25,6 @@ from boreal.local.fleet import MASTER_KEY
 from boreal.local.process_tree import exists
 from boreal.local.processes import LocalProcesses
 from boreal.operations.lifecycle import delete, take_down
-from boreal.waiting import wait_until
 from tests.support.cli.kit import boreal
 from tests.support.waiting import TIMEOUT_S, until
 

@@ -15,13 +15,13 @@ import pytest
 from click.testing import CliRunner, Result
 
 from boreal import __version__
-from boreal.certificates import issue
 from boreal.client.control import RemoteCluster, connect
 from boreal.names import HOST
 from boreal.rpc.edge import make_server
 from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc
 from boreal.rpc.health import add_health
 from boreal.rpc.identity import Identity
+from boreal.security.certificates import issue
 from boreal_cli.main import main
 from boreal_cli.status import gather_by, to_json
 from tests.support.cli.kit import VOLUME, Control

@@ -16,8 +16,8 @@ from pathlib import Path
 import google_crc32c
 import pytest
 
-from boreal.accounts import Account
 from boreal.errors import CorruptData
+from boreal.system.accounts import Account
 from boreal.types import InstanceName, Lsn, VolumeId
 from compute_node.config import ComputeConfig
 from compute_node.engines.postgres import shim

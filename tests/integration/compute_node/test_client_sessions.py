@@ -10,7 +10,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from boreal.accounts import Account
+from boreal.system.accounts import Account
 from compute_node.config import ADMIN
 from compute_node.engines.postgres.server import client_sessions
 from compute_node.engines.postgres.server.client_sessions import ClientMonitor, Sessions

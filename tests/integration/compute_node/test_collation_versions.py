@@ -7,7 +7,7 @@ version of en_US. A stock server misses rows in it.
 import psycopg
 import pytest
 
-from boreal import locales
+from boreal.engines import locales
 from boreal.errors import ProcessFailed
 from compute_node.config import MASTER
 from compute_node.engines.postgres.server.admin_session import open_session

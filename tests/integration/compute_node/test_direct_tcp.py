@@ -14,13 +14,13 @@ from typing import Any
 
 import pytest
 
-from boreal.certificates import issue
 from boreal.errors import StaleEpoch
-from boreal.frames import frame
 from boreal.rpc.direct import OPENING, PROTOCOL, REQUEST, SERVED
 from boreal.rpc.edge import volume_ref
+from boreal.rpc.frames import frame
 from boreal.rpc.generated import storage_pb2
 from boreal.rpc.identity import PEER_NAME, Identity
+from boreal.security.certificates import issue
 from boreal.types import PAGE_BYTES, Epoch, InstanceName, NodeName
 from compute_node.engines.postgres.pages.direct import MIN_TCP_MISSES, DirectConnections
 from storage_node.pages.direct import MAX_CONNECTIONS, TICKET_S, Tickets

@@ -20,8 +20,8 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from boreal.accounts import Account
 from boreal.errors import NotNow
+from boreal.system.accounts import Account
 from boreal.types import PAGE_BYTES, Lsn
 from compute_node.engines.postgres import shim
 from compute_node.engines.postgres.pages import cache

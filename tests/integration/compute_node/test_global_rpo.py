@@ -12,7 +12,7 @@ import psycopg
 import pytest
 
 from boreal.errors import BorealError
-from boreal.regions import RPO_SETTING
+from boreal.model.regions import RPO_SETTING
 from boreal.rpc.edge import open_channel
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
 from compute_node.replicator.writer_stream import WriterStream

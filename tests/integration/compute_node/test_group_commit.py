@@ -15,7 +15,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from boreal.tasks import TaskGroup
+from boreal.concurrency.tasks import TaskGroup
 from boreal.types import Lsn, Timeline
 from compute_node.engines.postgres import extension
 from compute_node.engines.postgres.server.replication_client import WalStream

@@ -14,9 +14,9 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from boreal.access_keys import AccessKeys
-from boreal.accounts import Account
 from boreal.errors import BadUsage, InvalidToken
+from boreal.security.access_keys import AccessKeys
+from boreal.system.accounts import Account
 from boreal.types import InstanceName
 from compute_node.config import ComputeConfig
 from compute_node.engines.postgres.server.configuration import write_access

@@ -10,7 +10,7 @@ from dataclasses import replace
 import pytest
 
 from boreal.errors import StaleEpoch
-from boreal.frames import frame
+from boreal.rpc.frames import frame
 from compute_node.engines.live_wal import local_call
 from tests.support.compute_node.live_log import LiveWriter, Storage, WrittenLog, reading, report
 from tests.support.waiting import TIMEOUT_S, until_async

@@ -12,7 +12,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from boreal.waiting import wait_until
+from boreal.concurrency.waiting import wait_until
 from compute_node.config import MASTER
 from tests.support.prepared_postgres import PreparedPostgres, prepared_postgres
 from tests.support.waiting import TIMEOUT_S

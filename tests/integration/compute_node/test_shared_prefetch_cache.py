@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from boreal.accounts import Account
+from boreal.system.accounts import Account
 from boreal.types import PAGE_BYTES, BlockNumber, Fork, Lsn, PageKey, RelationFork
 from compute_node.engines.postgres.pages.invalidations import CACHE_SLOTS, InvalidationCounter
 from compute_node.engines.postgres.pages.shared_prefetch_cache import SharedPrefetchCache

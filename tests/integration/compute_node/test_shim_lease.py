@@ -20,9 +20,9 @@ import psutil
 import psycopg
 import pytest
 
-from boreal.certificates import issue
 from boreal.names import HOST
 from boreal.rpc.identity import PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
+from boreal.security.certificates import issue
 from compute_node.engines.postgres.shim import ClientTls
 from compute_node.lease import Lease
 from tests.support.compute_node.shimmed import Original, ShimmedPostgres, shimmed_postgres

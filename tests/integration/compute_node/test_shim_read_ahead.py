@@ -14,7 +14,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from boreal.accounts import Account
+from boreal.system.accounts import Account
 from boreal.types import PAGE_BYTES
 from compute_node.engines.postgres import shim
 from compute_node.engines.postgres.pages.invalidations import InvalidationCounter

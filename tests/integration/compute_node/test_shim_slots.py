@@ -16,7 +16,7 @@ from types import SimpleNamespace
 import psycopg
 import pytest
 
-from boreal.tasks import TaskGroup
+from boreal.concurrency.tasks import TaskGroup
 from boreal.types import WAL_SEGMENT_BYTES, parse_lsn
 from compute_node.engines.postgres.bundles import slot_persistence
 from compute_node.engines.postgres.bundles.slot_persistence import SlotSaver, slots_behind

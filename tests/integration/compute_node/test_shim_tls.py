@@ -21,9 +21,9 @@ import psutil
 import psycopg
 import pytest
 
-from boreal.certificates import issue
 from boreal.names import HOST
 from boreal.rpc.identity import Identity
+from boreal.security.certificates import issue
 from tests.support.handed_over import HandedOver, handed_over
 from tests.support.tls_records import DATA, HANDSHAKE, RecordClient, key_update
 from tests.support.waiting import TIMEOUT_S

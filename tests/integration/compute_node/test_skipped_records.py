@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from boreal.accounts import Account
+from boreal.system.accounts import Account
 from boreal.types import PAGE_BYTES, BlockNumber, Fork, Lsn, PageKey, RelationFork
 from compute_node.engines.postgres.pages.shared_prefetch_cache import SharedPrefetchCache
 from tests.support.compute_node.direct_rig import (

@@ -15,12 +15,12 @@ from pathlib import Path
 import psycopg
 import pytest
 
+from boreal.concurrency.waiting import wait_until
 from boreal.engines.postgres.timelines import TimelineStart
 from boreal.engines.postgres.wal import Rmgr, WalDecoder
 from boreal.engines.postgres.wal.rmgr import XactInfo, XlogInfo
 from boreal.errors import NotNow
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline
-from boreal.waiting import wait_until
 from compute_node.engines.postgres.bundles import bundle
 from compute_node.engines.postgres.bundles.files import read_stable
 from compute_node.engines.postgres.server import control_file

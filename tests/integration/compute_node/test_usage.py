@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from boreal.instance_size import Size, write_size
+from boreal.model.instance_size import Size, write_size
 from compute_node.monitoring import os_metrics
 from compute_node.usage import UsageMeter
 

@@ -9,10 +9,10 @@ from copy import deepcopy
 
 import pytest
 
-from boreal.capacity import CapacityRange
 from boreal.client.capacity import add_instance, change_range, instance_size, range_of, set_range
 from boreal.client.catalog import CatalogClient
 from boreal.errors import BadUsage
+from boreal.model.capacity import CapacityRange
 from boreal.names import INSTANCE_NAMES
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.control_pb2_grpc import ControlStub

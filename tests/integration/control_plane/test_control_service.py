@@ -20,9 +20,9 @@ from boreal.errors import (
     NotNow,
     Refused,
 )
+from boreal.model.settings_store import SettingsStore
 from boreal.rpc.edge import calling, make_server, open_channel
 from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc
-from boreal.settings_store import SettingsStore
 from boreal.types import VolumeId
 from control_plane import cluster_service as service_module
 from control_plane.catalog.store import Catalog

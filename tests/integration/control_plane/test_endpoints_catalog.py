@@ -14,7 +14,7 @@ from contextlib import closing
 import pymysql
 import pytest
 
-from boreal.loopback import Hosts
+from boreal.model.loopback import Hosts
 from boreal.names import HOST
 from boreal.rpc.edge import make_server
 from boreal.rpc.generated import catalog_pb2, catalog_pb2_grpc, control_pb2, control_pb2_grpc

@@ -21,9 +21,9 @@ from typing import Any
 import psycopg
 import pytest
 
-from boreal import locks
+from boreal.concurrency import locks
 from boreal.local import init_progress
-from boreal.loopback import Hosts
+from boreal.model.loopback import Hosts
 from boreal.names import HOST
 from boreal.rpc.generated import control_pb2
 from boreal.types import InstanceName

@@ -16,10 +16,10 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from boreal.certificates import issue
 from boreal.names import HOST
 from boreal.rpc.generated.control_pb2 import Route
 from boreal.rpc.identity import Identity
+from boreal.security.certificates import issue
 from tests.support.endpoints_process import endpoints
 from tests.support.handed_over import HandedOver, handed_over
 from tests.support.waiting import TIMEOUT_S

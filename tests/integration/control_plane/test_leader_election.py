@@ -27,11 +27,11 @@ from pathlib import Path
 import grpc
 import pytest
 
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import BadUsage, Refused, Unreachable
 from boreal.local.ports import is_free
 from boreal.rpc.edge import open_channel
 from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc, etcd_pb2, etcd_pb2_grpc
-from boreal.waiting import wait_until
 from control_plane.ha import etcd as etcd_client
 from control_plane.ha.etcd import EtcdAddress
 from control_plane.ha.etcd_backend import MAX_BYTES, STORE, EtcdBackend

@@ -11,8 +11,8 @@ import pytest
 
 from boreal.client.catalog import CatalogClient
 from boreal.errors import BadUsage
+from boreal.model.quotas import usage
 from boreal.names import FIRST, MAX_QUOTA
-from boreal.quotas import usage
 from boreal.rpc.generated import control_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Quotas
 from tests.support.control_plane.fleet import Fleet, served

@@ -11,7 +11,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from boreal import libraries
+from boreal.system import libraries
 from boreal_cli.verbs.exec import has_own_resolver
 from tests.support.services import require
 from tests.support.waiting import TIMEOUT_S
@@ -19,8 +19,8 @@ from tests.support.waiting import TIMEOUT_S
 DOMAIN = "boreal.us-west-2.rds.amazonaws.com"
 SCRIPT = f"""
 import fcntl, json, select, socket, struct, threading
-from boreal.host_names import HostNames
-from boreal.loopback import Hosts
+from boreal.model.host_names import HostNames
+from boreal.model.loopback import Hosts
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from control_plane.endpoints.rehearsal.dns_server import respond
 from control_plane.endpoints.rehearsal.zone import Zone

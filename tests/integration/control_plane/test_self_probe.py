@@ -5,8 +5,8 @@ import time
 
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
+from boreal.concurrency.tasks import task_group
 from boreal.rpc.edge import make_server
-from boreal.tasks import task_group
 from control_plane.responsive_clock import ResponsiveClock
 
 

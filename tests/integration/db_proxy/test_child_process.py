@@ -11,8 +11,8 @@ import psutil
 
 from aws_api.proxy.children import ChildProxies
 from aws_api.proxy.process import ProxyProcess
+from boreal.concurrency.waiting import process_end
 from boreal.rpc.generated.proxy_pb2 import ProxyConfig
-from boreal.waiting import process_end
 from tests.support.waiting import TIMEOUT_S
 
 

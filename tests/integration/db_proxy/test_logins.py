@@ -18,11 +18,11 @@ import pymysql
 import pytest
 
 from aws_api.proxy.children import ChildProxies
-from boreal import certificates
 from boreal.local.ports import accepts, free_ports
 from boreal.names import HOST
 from boreal.rpc import delimited
 from boreal.rpc.generated.proxy_pb2 import ProxyConfig, ToProxy
+from boreal.security import certificates
 from tests.support.prepared_mysql import run
 from tests.support.prepared_postgres import prepared_postgres
 from tests.support.waiting import TIMEOUT_S, until

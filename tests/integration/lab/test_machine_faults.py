@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from boreal.errors import Internal
-from boreal.files import write_atomic
 from boreal.local.processes import LocalProcesses, ProcessState
+from boreal.system.files import write_atomic
 from lab.faults import disk_image, slow_process
 from lab.faults.clock import WallClock
 from lab.faults.disk_image import DiskImage

@@ -16,8 +16,8 @@ from contextlib import ExitStack, contextmanager
 import psutil
 import pytest
 
-from boreal import takeover
 from boreal.local import process_tree
+from boreal.system import takeover
 from tests.support.lab import observed_service
 from tests.support.waiting import TIMEOUT_S, until
 

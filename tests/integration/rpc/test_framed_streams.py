@@ -16,10 +16,10 @@ from typing import cast
 
 import pytest
 
-from boreal.certificates import issue
 from boreal.rpc import framed_streams
 from boreal.rpc.edge import use_identity
 from boreal.rpc.identity import Identity
+from boreal.security.certificates import issue
 from tests.support.services import needs_root
 
 HOST = "127.0.0.1"

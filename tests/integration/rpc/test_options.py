@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from boreal.certificates import issue
+from boreal.security.certificates import issue
 from tests.support.waiting import TIMEOUT_S
 
 _CONTROL = "--control=127.0.0.1:1"

@@ -13,10 +13,10 @@ from contextlib import asynccontextmanager
 import grpc
 import pytest
 
-from boreal.kubernetes_api import CLUSTER_LABEL, COMPONENT_LABEL
+from boreal.client.kubernetes_api import CLUSTER_LABEL, COMPONENT_LABEL
+from boreal.concurrency.tasks import TaskGroup
 from boreal.rpc.edge import FAILOVER_KEEPALIVE, Keepalive, open_channel
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
-from boreal.tasks import TaskGroup
 from compute_node.heartbeat import Heartbeats
 from control_plane.runtime.kubernetes_readiness import withdraw_silent_endpoints
 from tests.integration.rpc.test_silence import proxy_to, server_process

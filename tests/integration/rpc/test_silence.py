@@ -16,10 +16,10 @@ from typing import Any
 
 import pytest
 
+from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import UnknownOutcome
 from boreal.rpc.edge import Keepalive, calling, make_server, open_channel
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
-from boreal.tasks import TaskGroup
 from control_plane.endpoints.load_balancing import Routing
 from control_plane.endpoints.routing_watch import open_control_channel, watch_routing
 from tests.support.endpoints_process import Routings, control_plane

@@ -16,11 +16,11 @@ from pathlib import Path
 
 import pytest
 
-from boreal.accounts import Account
 from boreal.engines.postgres import binaries
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.engines.postgres.installation import locate
 from boreal.errors import BadUsage, ProcessFailed
+from boreal.system.accounts import Account
 from tests.support.file_damage import DAMAGES
 from tests.support.services import needs_root
 

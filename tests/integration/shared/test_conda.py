@@ -19,11 +19,11 @@ from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from boreal import conda, conda_lock
 from boreal.engines.majors import MAJORS
 from boreal.engines.mysql import installation as mysql
 from boreal.engines.postgres import installation
 from boreal.errors import BadUsage
+from boreal.installation import conda, conda_lock
 from tests.support.file_damage import DAMAGES
 from tests.support.waiting import TIMEOUT_S
 
@@ -90,7 +90,7 @@ def empty_cache(tmp_path, monkeypatch, use_cache):
 
 def start_download(home):
     program = (
-        "import pathlib, runpy; from boreal import conda_lock;"
+        "import pathlib, runpy; from boreal.installation import conda_lock;"
         f"conda_lock.LOCK_FILE = pathlib.Path('{conda_lock.LOCK_FILE}');"
         f"runpy.run_module('{installation.__name__}', run_name='__main__')"
     )

@@ -16,11 +16,11 @@ from pathlib import Path
 import psutil
 import pytest
 
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import ProcessFailed
 from boreal.local import fork_server
 from boreal.local.process_tree import exists
 from boreal.local.processes import LocalProcesses
-from boreal.waiting import wait_until
 from boreal_launcher import AS_MODULE
 from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S

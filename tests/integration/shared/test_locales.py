@@ -4,8 +4,7 @@ import subprocess
 
 import pytest
 
-from boreal import locales
-from boreal.engines import MYSQL, POSTGRES
+from boreal.engines import MYSQL, POSTGRES, locales
 from boreal.errors import BadUsage
 
 

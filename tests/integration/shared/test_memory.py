@@ -12,14 +12,14 @@ from pathlib import Path
 
 import pytest
 
-from boreal.memory import memory_limit_bytes
+from boreal.system.memory import memory_limit_bytes
 from compute_node.engines.postgres.server.configuration import shared_buffers_mib
 
 _MIB = 1024 * 1024
 _MESSAGES = 200
 _PROGRAM = f"""
 import resource, sys
-from boreal.memory import keep_freed
+from boreal.system.memory import keep_freed
 
 def faults():
     return resource.getrusage(resource.RUSAGE_SELF).ru_minflt

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from boreal.accounts import Account
 from boreal.engines.mysql.binaries import find_binaries
 from boreal.engines.mysql.installation import BUNDLED, client_program, resolve
 from boreal.errors import BadUsage
+from boreal.system.accounts import Account
 from tests.support.mysql_server import mysql_binaries, stock_mysql
 from tests.support.services import needs_root
 

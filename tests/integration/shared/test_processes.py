@@ -21,13 +21,13 @@ from pathlib import Path
 import psutil
 import pytest
 
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import BadUsage, ProcessFailed
 from boreal.local import detach, warehouse
 from boreal.local.ports import free_ports, is_free
 from boreal.local.process_record import Record, kernel_state
 from boreal.local.process_tree import exists
 from boreal.local.processes import LocalProcesses, ProcessState
-from boreal.waiting import wait_until
 from tests.support.waiting import TIMEOUT_S, until
 
 PYTHON = (sys.executable, "-S", "-c")

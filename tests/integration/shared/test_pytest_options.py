@@ -1,4 +1,5 @@
-"""Goal: the pytest plugin's options take their values after a space, as after `=`.
+"""Goal: the pytest plugin's options take their values after a space, as after `=`, and a run that
+uses no fixture loads none of Boreal's large dependencies.
 
 Method: a real pytest runs a project that needs its configuration file and its `conftest.py`.
 """
@@ -55,3 +56,31 @@ def test_a_value_is_not_taken_for_a_path_of_tests(tmp_path, arguments, added):
     )
     assert run.returncode == 0, run.stdout + run.stderr
     assert "../fleet source mysql" in run.stdout
+
+
+UNUSED = """
+import sys
+
+pytest_plugins = ["boreal.testing"]
+
+def pytest_unconfigure(config):
+    config._cleanup_stack.close()  # the deletion of the workspace counts too
+    print("loaded:", sorted({"botocore", "grpc", "psycopg"} & sys.modules.keys()))
+"""
+IS_UNUSED = "import sys\ndef test(): assert not {'botocore', 'grpc'} & sys.modules.keys()"
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_a_run_without_a_fixture_imports_neither_grpc_nor_botocore(tmp_path, workers):
+    (tmp_path / "conftest.py").write_text(UNUSED)
+    (tmp_path / "test_user.py").write_text(IS_UNUSED)
+    run = subprocess.run(
+        [sys.executable, "-m", "pytest", f"--numprocesses={workers}"],
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=TIMEOUT_S,
+    )
+    assert run.returncode == 0, run.stdout + run.stderr
+    assert "loaded: []" in run.stdout

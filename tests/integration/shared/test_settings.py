@@ -18,8 +18,8 @@ from boreal.engines.postgres.settings import (
     refusal,
 )
 from boreal.errors import BadUsage, CorruptData
-from boreal.instance_size import Size
-from boreal.settings_store import FILE, MAX_SETTINGS, SettingsStore
+from boreal.model.instance_size import Size
+from boreal.model.settings_store import FILE, MAX_SETTINGS, SettingsStore
 from tests.support.stock_postgres import laid_out
 
 

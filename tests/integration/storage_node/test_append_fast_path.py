@@ -18,10 +18,10 @@ from pathlib import Path
 
 import pytest
 
-from boreal import libraries
-from boreal.frames import frame
 from boreal.rpc.edge import volume_ref
+from boreal.rpc.frames import frame
 from boreal.rpc.generated import storage_pb2
+from boreal.system import libraries
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Epoch, Lsn, VolumeId
 from storage_node.backpressure import Backpressure
 from storage_node.log.append import AppendHandler

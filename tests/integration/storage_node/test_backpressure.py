@@ -17,11 +17,11 @@ import psutil
 import pytest
 import pytest_asyncio
 
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import ProcessFailed
-from boreal.frames import frame
+from boreal.rpc.frames import frame
 from boreal.rpc.generated import control_pb2
 from boreal.types import WAL_SEGMENT_BYTES, Lsn
-from boreal.waiting import wait_until
 from storage_node.backpressure import Backpressure
 from storage_node.config import VolumeLayout
 from storage_node.shared_state import SharedState

@@ -17,12 +17,12 @@ from pathlib import Path
 
 import pytest
 
-from boreal.encryption import Keys
+from boreal.concurrency.tasks import TaskGroup
 from boreal.engines.postgres.pages import digest_pages
 from boreal.errors import BelowLogStart, MalformedRequest, NotMaterializable, UnknownVolume
 from boreal.rpc.edge import make_server, volume_ref
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
-from boreal.tasks import TaskGroup
+from boreal.security.encryption import Keys
 from boreal.types import Epoch, Lsn, VolumeId, record_end_before
 from storage_node.config import StorageConfig
 from storage_node.log.detach_parent import ParentDetacher, detachable_branches

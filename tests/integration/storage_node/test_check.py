@@ -17,10 +17,10 @@ from pathlib import Path
 import pytest
 from google_crc32c import value
 
-from boreal.encryption import Keys, VolumeCipher
 from boreal.engines.postgres.engine import ENGINE
 from boreal.engines.postgres.pages import set_page_lsn
 from boreal.rpc.generated import storage_pb2
+from boreal.security.encryption import Keys, VolumeCipher
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Fork, Lsn, RelationFork, wal_segment_start
 from storage_node.check.node import check_volume
 from storage_node.check.report import Damage

@@ -14,10 +14,10 @@ from pathlib import Path
 
 import pytest
 
-from boreal.encryption import Keys
 from boreal.engines.postgres.engine import ENGINE
 from boreal.errors import CorruptData, CorruptWal, VolumeLocked
 from boreal.quorum import Lineage
+from boreal.security.encryption import Keys
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Epoch, Lsn
 from storage_node.config import VolumeLayout
 from storage_node.log.encrypted_file import (

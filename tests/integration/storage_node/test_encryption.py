@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from boreal.encryption import NO_CIPHER, OVERHEAD_BYTES, Keys, VolumeCipher, parse_key
 from boreal.errors import BadUsage, CorruptData, VolumeLocked
+from boreal.security.encryption import NO_CIPHER, OVERHEAD_BYTES, Keys, VolumeCipher, parse_key
 from storage_node.key_file import load_cipher, new_cipher
 from tests.support.storage_node.segment_kit import change, new_keys
 

@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 
-from boreal.accounts import Account
 from boreal.engines.postgres.engine import ENGINE
 from boreal.errors import BelowLogStart, BeyondLog, CorruptWal, LogGap, MalformedRequest
+from boreal.system.accounts import Account
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn
 from storage_node.log.log_reader import LogReader
 from storage_node.log.segment import Segment

@@ -33,9 +33,9 @@ from boreal.errors import (
     StaleEpoch,
     UnknownVolume,
 )
-from boreal.frames import MAX_APPEND_BYTES, MAX_FRAME_BYTES, frame
 from boreal.quorum import Lineage
 from boreal.rpc.edge import calling, error_from_wire, open_channel, volume_ref
+from boreal.rpc.frames import MAX_APPEND_BYTES, MAX_FRAME_BYTES, frame
 from boreal.rpc.generated import control_pb2, storage_pb2, storage_pb2_grpc
 from boreal.rpc.health import check
 from boreal.types import WAL_SEGMENT_BYTES, Lsn, VolumeId

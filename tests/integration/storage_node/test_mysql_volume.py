@@ -13,13 +13,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from boreal.encryption import Keys
 from boreal.engines.mysql import items
 from boreal.engines.mysql.items import NO_SPACE, PAGE_BYTES, Framer, fork_of
 from boreal.engines.mysql.pages import PAGE_FORMAT
 from boreal.errors import IngestStopped, MalformedRequest, RedoFailed
 from boreal.rpc.edge import volume_ref
 from boreal.rpc.generated import storage_pb2
+from boreal.security.encryption import Keys
 from boreal.types import WAL_SEGMENT_BYTES
 from storage_node.check.node import check_volume
 from storage_node.index.imported_pages import PageStore

@@ -17,10 +17,10 @@ from pathlib import Path
 import psutil
 import pytest
 
+from boreal.concurrency.waiting import wait_until
 from boreal.rpc.edge import fork_to_wire, open_channel, volume_ref
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.types import PAGE_BYTES, Fork, Lsn, RelationFork, record_end_before
-from boreal.waiting import wait_until
 from storage_node.config import StorageConfig
 from storage_node.pages import process as page_process
 from storage_node.pages.process import PageProcess

@@ -19,10 +19,10 @@ from pathlib import Path
 
 import pytest
 
-from boreal.encryption import Keys
 from boreal.errors import BorealError, UnknownOutcome, Unreachable
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
+from boreal.security.encryption import Keys
 from boreal.types import Lsn
 from storage_node.pages import process as page_process
 from tests.support.ports import free_ports

@@ -18,11 +18,11 @@ from pathlib import Path
 import pytest
 
 from boreal import errors
+from boreal.concurrency.tasks import TaskGroup
 from boreal.engines.postgres.pages import digest_pages
 from boreal.quorum import SIX_WAY, RejoinBarrier
 from boreal.rpc.edge import calling, fork_to_wire, make_server, open_channel, volume_ref
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
-from boreal.tasks import TaskGroup
 from boreal.types import PAGE_BYTES, Epoch, Fork, Lsn, RelationFork, VolumeId
 from storage_node.config import StorageConfig
 from storage_node.log.segment import Segment

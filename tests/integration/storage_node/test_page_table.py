@@ -141,7 +141,7 @@ def test_what_a_scan_found_is_given_back(seed: int) -> None:
 def test_it_stays_within_its_memory(seeds: int) -> None:
     run_sanitized(
         "boreal_native",
-        "from boreal import libraries\n"
+        "from boreal.system import libraries\n"
         "libraries.load = lambda _: library\n"
         "from tests.integration.storage_node.test_page_table import "
         "entries_at_random, log_at_random\n"

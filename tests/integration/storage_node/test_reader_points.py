@@ -10,11 +10,11 @@ from dataclasses import replace
 
 import pytest
 
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import BelowLogStart, MalformedRequest
 from boreal.rpc.edge import open_channel
 from boreal.rpc.generated import control_pb2, storage_pb2_grpc
 from boreal.types import Epoch, Fork, Lsn, RelationFork
-from boreal.waiting import wait_until
 from compute_node.storage.kept_point import KeptPoint
 from compute_node.storage.volume_client import VolumeClient
 from storage_node.pages import process as page_process

@@ -13,11 +13,11 @@ import google_crc32c
 import lz4.block
 import pytest
 
-from boreal.encryption import NO_CIPHER
 from boreal.engines.interface import EntryKind
 from boreal.engines.postgres.engine import ENGINE
 from boreal.engines.postgres.wal import WalRecord
 from boreal.errors import BorealError, CorruptWal
+from boreal.security.encryption import NO_CIPHER
 from boreal.types import PAGE_BYTES, BlockNumber, Fork, Lsn, PageKey, RelationFork
 from storage_node.index.entries import fork_key, page_key
 from storage_node.index.image_format import ImageFormat
@@ -125,7 +125,7 @@ def _no_log(start: Lsn, limit: Lsn) -> WalRecord:
 def test_rows_that_are_none_are_left_out() -> None:
     run_sanitized(
         "boreal_native",
-        "from boreal import libraries\n"
+        "from boreal.system import libraries\n"
         "libraries.load = lambda _: library\n"
         "from tests.integration.storage_node.test_stored_run import garbage\n"
         "garbage()",

@@ -13,14 +13,14 @@ from typing import Any, cast
 
 import pytest
 
-from boreal.accounts import Account
-from boreal.certificates import issue
+from boreal.concurrency.tasks import TaskGroup
 from boreal.rpc import framed_streams, via
 from boreal.rpc.direct import OPENING, SOCKET_SUFFIX
 from boreal.rpc.edge import listen, make_server, use_identity
 from boreal.rpc.generated import control_pb2, storage_pb2_grpc
 from boreal.rpc.identity import Identity
-from boreal.tasks import TaskGroup
+from boreal.security.certificates import issue
+from boreal.system.accounts import Account
 from boreal.types import PAGE_BYTES, BlockNumber, Epoch, InstanceName, Lsn, RelationFork, VolumeId
 from compute_node.engines.postgres import shim
 from compute_node.engines.postgres.pages import direct

@@ -16,6 +16,7 @@ from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
+from boreal.concurrency.tasks import TaskGroup
 from boreal.engines import lookup
 from boreal.errors import BelowLogStart, Unreachable
 from boreal.quorum import Lineage
@@ -26,7 +27,6 @@ from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.control_pb2 import ReplicatorHeartbeatResponse
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, Member
 from boreal.rpc.generated.replicator_pb2 import MemberReport, MemberTask, ReplicaTask
-from boreal.tasks import TaskGroup
 from boreal.types import PAGE_BYTES, Epoch, Fork, RelationFork
 from compute_node.replicator import sources
 from compute_node.replicator.config import ReplicatorConfig

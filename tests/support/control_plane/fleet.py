@@ -11,6 +11,7 @@ from pathlib import Path
 from grpc import aio
 
 from boreal.errors import BorealError
+from boreal.model.settings_store import SettingsStore
 from boreal.rpc.edge import calling, error_to_wire, make_server, open_channel
 from boreal.rpc.generated import (
     common_pb2,
@@ -18,7 +19,6 @@ from boreal.rpc.generated import (
     control_pb2,
     control_pb2_grpc,
 )
-from boreal.settings_store import SettingsStore
 from control_plane.catalog.store import Catalog
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.coordinator import Coordinator, OtherClusters

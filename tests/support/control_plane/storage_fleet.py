@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 from uuid import uuid4
 
+from boreal.model.settings_store import SettingsStore
 from boreal.rpc.generated import compute_pb2, control_pb2, fleet_pb2
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.control_pb2 import SegmentReport, StorageHeartbeatResponse
-from boreal.settings_store import SettingsStore
 from boreal.types import InstanceName, VolumeId
 from control_plane.catalog.store import STORE, Catalog, new_uid
 from control_plane.change_signal import ChangeSignal

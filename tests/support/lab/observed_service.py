@@ -8,7 +8,7 @@ import sys
 import time
 from pathlib import Path
 
-from boreal.takeover import allow_takeover
+from boreal.system.takeover import allow_takeover
 
 
 def observe(what, *arguments):

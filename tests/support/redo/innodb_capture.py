@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from boreal.waiting import wait_until
+from boreal.concurrency.waiting import wait_until
 from tests.support.mysql_server import StockMysql, stock_mysql
 from tests.support.mysql_workload import Phase, Workload
 

@@ -8,7 +8,7 @@ from typing import LiteralString
 
 import psycopg
 
-from boreal.waiting import wait_until
+from boreal.concurrency.waiting import wait_until
 from tests.support.redo.oracle import run_script
 from tests.support.stock_postgres import StockPostgres
 from tests.support.waiting import TIMEOUT_S

@@ -11,13 +11,13 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 from boreal import engines
-from boreal.encryption import Keys
+from boreal.concurrency.tasks import TaskGroup
 from boreal.engines.postgres.redo.postgres_redo import PostgresRedo
 from boreal.errors import NotIndexedYet, NotMaterializable
 from boreal.quorum import SIX_WAY, RejoinBarrier
 from boreal.rpc.edge import make_server
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
-from boreal.tasks import TaskGroup
+from boreal.security.encryption import Keys
 from boreal.types import BlockNumber, PageKey, wal_segment_start
 from storage_node.log.page_copy import copy_pages, oldest_lsn
 from storage_node.log.state_file import VolumeMetadata

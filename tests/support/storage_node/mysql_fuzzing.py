@@ -7,13 +7,13 @@ import random
 import tempfile
 from contextlib import suppress
 
-from boreal import libraries
 from boreal.engines.interface import EntryKind
 from boreal.engines.mysql import items
 from boreal.engines.mysql.engine import ENGINE
 from boreal.engines.mysql.volume_state import Replayer
 from boreal.engines.native_redo import SegmentFiles
 from boreal.errors import BorealError
+from boreal.system import libraries
 from boreal.types import PageKey
 from storage_node.index.layer import OpenLayer
 from storage_node.index.page_table import LISTED

@@ -16,8 +16,8 @@ from pathlib import Path
 import grpc
 from grpc import aio
 
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import BorealError
-from boreal.frames import FrameReader, frame
 from boreal.quorum import Lineage
 from boreal.rpc.edge import (
     calling,
@@ -27,9 +27,9 @@ from boreal.rpc.edge import (
     open_channel,
     volume_ref,
 )
+from boreal.rpc.frames import FrameReader, frame
 from boreal.rpc.generated import common_pb2, control_pb2, fleet_pb2, storage_pb2, storage_pb2_grpc
 from boreal.types import Lsn, VolumeId
-from boreal.waiting import wait_until
 from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S
 

@@ -14,14 +14,14 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from boreal.encryption import Keys
+from boreal.concurrency.tasks import TaskGroup
 from boreal.engines.postgres.engine import ENGINE
 from boreal.engines.postgres.redo.postgres_redo import PostgresRedo
 from boreal.errors import CorruptData, NotMaterializable
 from boreal.quorum import SIX_WAY, RejoinBarrier
 from boreal.rpc.edge import calling, make_server, open_channel, volume_ref
 from boreal.rpc.generated import fleet_pb2, storage_pb2, storage_pb2_grpc
-from boreal.tasks import TaskGroup
+from boreal.security.encryption import Keys
 from boreal.types import BlockNumber, Epoch, Lsn, PageKey, VolumeId
 from storage_node.check.log import CheckedLog
 from storage_node.check.pages import check_pages

@@ -8,8 +8,8 @@ from collections import defaultdict
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from boreal.frames import FrameReader, frame
 from boreal.rpc.edge import error_from_wire
+from boreal.rpc.frames import FrameReader, frame
 from boreal.rpc.generated import storage_pb2
 from tests.support.waiting import TIMEOUT_S
 

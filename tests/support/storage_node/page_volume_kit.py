@@ -7,14 +7,14 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from boreal.encryption import NO_CIPHER, VolumeCipher
+from boreal.concurrency.tasks import TaskGroup
 from boreal.engines.postgres.engine import ENGINE
 from boreal.engines.postgres.redo import BlockRedo
 from boreal.engines.postgres.redo.postgres_redo import PostgresRedo
 from boreal.quorum import EpochStart, Lineage
 from boreal.rpc.edge import fork_to_wire, volume_ref
 from boreal.rpc.generated import storage_pb2
-from boreal.tasks import TaskGroup
+from boreal.security.encryption import NO_CIPHER, VolumeCipher
 from boreal.types import PAGE_BYTES, Epoch, Fork, Lsn, NodeName, VolumeId
 from storage_node.config import CHAIN_RECORDS, RETAIN_LOG_BYTES, StorageConfig
 from storage_node.index.imported_pages import PageStore

@@ -10,10 +10,10 @@ from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
-from boreal.encryption import Keys
 from boreal.errors import QuorumUnavailable
 from boreal.rpc.edge import make_server
 from boreal.rpc.generated import control_pb2, fleet_pb2, storage_pb2_grpc
+from boreal.security.encryption import Keys
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Epoch, Lsn, NodeName, VolumeId
 from storage_node.log.append import AppendHandler
 from storage_node.log.encrypted_file import offset_of

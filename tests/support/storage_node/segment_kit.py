@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from boreal.encryption import Keys
 from boreal.quorum import Lineage
+from boreal.security.encryption import Keys
 from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn, wal_segment_start
 from storage_node.config import VolumeLayout
 from storage_node.log.segment import Segment

@@ -14,8 +14,8 @@ import pytest
 from boreal.archive import layout
 from boreal.archive.envelope import Envelope
 from boreal.archive.url import check_url, directory_url, parse_url
-from boreal.encryption import Keys
 from boreal.errors import BadUsage, DamagedObject, NewerFormat, WrongMasterKey
+from boreal.security.encryption import Keys
 
 ENVELOPE = Envelope(Keys(key=bytes(range(32))))
 RELEASED = [

@@ -12,10 +12,10 @@ import pytest
 
 from boreal.archive.objects import Archive
 from boreal.archive.writer import BackupWriter
+from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import BadUsage, NotNow
 from boreal.rpc.generated.catalog_pb2 import CatalogListing
 from boreal.rpc.generated.replicator_pb2 import ArchiveAccess
-from boreal.tasks import TaskGroup
 from compute_node.replicator.backups import Backups
 from compute_node.replicator.config import ReplicatorConfig
 from tests.support.archive_kit import (

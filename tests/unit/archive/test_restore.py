@@ -19,11 +19,11 @@ from boreal.archive.objects import Archive
 from boreal.archive.reader import BackupReader, WalChunk
 from boreal.archive.verify import verify
 from boreal.archive.writer import BackupWriter
-from boreal.encryption import Keys
 from boreal.engines.postgres import log_format
 from boreal.engines.postgres.wal.rmgr import Rmgr, XactInfo, XlogInfo
 from boreal.engines.postgres.wal.times import POSTGRES_EPOCH_US
 from boreal.errors import ArchiveFull, BadUsage, DamagedObject, MissingObject, WrongMasterKey
+from boreal.security.encryption import Keys
 from tests.support.archive_kit import (
     BEGIN_US,
     FLEET,

@@ -19,8 +19,8 @@ from boreal.archive.writer import BackupWriter
 from boreal.engines.postgres.wal.rmgr import Rmgr, XactInfo
 from boreal.engines.postgres.wal.times import POSTGRES_EPOCH_US
 from boreal.errors import BadUsage
+from boreal.system.wall_clock import SETTLE_S, SettledClock
 from boreal.types import WAL_SEGMENT_BYTES, format_lsn
-from boreal.wall_clock import SETTLE_S, SettledClock
 from tests.support.archive_kit import (
     BEGIN_US,
     FLEET,

@@ -19,9 +19,9 @@ from aws_api.logs.splitting import GAP, MAX_EVENT_BYTES, Splitter
 from aws_api.logs.store import LogStore
 from aws_api.rds import db_log_files
 from aws_api.rds.attributes import set_options
-from boreal.accounts import Account
 from boreal.rpc.edge import listen, make_server, open_channel
 from boreal.rpc.generated import logs_pb2_grpc
+from boreal.system.accounts import Account
 from compute_node import server_logs
 from compute_node.monitoring.logs_service import LogsService
 from compute_node.server_logs import ServerLog, prepare_directory

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
-from boreal import certificates
+from boreal.security import certificates
 from tests.support.aws_api.fake_control import ENGINE
 
 APP = {"DBClusterIdentifier": "app"}

@@ -8,7 +8,7 @@ import pytest
 
 from aws_api.rds.sizes import of_class
 from boreal.errors import BadUsage
-from boreal.instance_size import read_size
+from boreal.model.instance_size import read_size
 
 
 @pytest.mark.parametrize(

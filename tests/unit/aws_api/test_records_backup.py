@@ -22,9 +22,9 @@ from aws_api.regions.account import AccountRecords
 from boreal.archive import aws_records
 from boreal.archive.objects import Archive
 from boreal.archive.store import Store
-from boreal.encryption import Keys
 from boreal.errors import BadUsage, WrongMasterKey
 from boreal.rpc.generated.replicator_pb2 import AwsRecordCopies
+from boreal.security.encryption import Keys
 
 
 class Fleet:

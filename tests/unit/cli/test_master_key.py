@@ -12,12 +12,12 @@ import pytest
 
 from boreal.archive.objects import Archive
 from boreal.archive.store import Store
-from boreal.encryption import Keys
 from boreal.errors import BadUsage, DamagedObject, VolumeLocked, WrongMasterKey
 from boreal.local import allocation, cluster, master_key
 from boreal.local.fleet import KEY_FINGERPRINT
 from boreal.operations.key_rotation import commit, rotate
 from boreal.operations.reporter import Silent
+from boreal.security.encryption import Keys
 from storage_node import key_file
 from storage_node.rewrap import rewrap_all
 

@@ -7,11 +7,12 @@ import json
 
 import pytest
 
-from boreal.capacity import CapacityRange
 from boreal.errors import BadUsage
 from boreal.local import allocation, cluster, pending_change
 from boreal.local.pending_change import PendingChange
-from boreal.operations.prepare import UpOptions, change_asked_for
+from boreal.model.capacity import CapacityRange
+from boreal.operations.prepare import change_asked_for
+from boreal.operations.up_options import UpOptions
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, FleetSpec, Quotas
 from control_plane.catalog.fleet_spec import complete_fleet
 

@@ -10,7 +10,7 @@ from boreal.local import allocation
 from boreal.local.data_dir import delete_files
 from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.operations.lifecycle import bring_up
-from boreal.operations.prepare import UpOptions
+from boreal.operations.up_options import UpOptions
 from tests.support.cli.fixtures import directory
 
 __all__ = ["directory"]

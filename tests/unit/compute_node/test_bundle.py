@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from boreal.accounts import Account
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import CorruptData, QuorumUnavailable
+from boreal.system.accounts import Account
 from boreal.types import (
     PAGE_BYTES,
     RELATION_SEGMENT_BLOCKS,

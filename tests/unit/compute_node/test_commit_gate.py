@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from boreal.engines import lookup
 from boreal.errors import BadUsage
-from boreal.regions import RPO_SETTING, parse_rpo
+from boreal.model.regions import RPO_SETTING, parse_rpo
 from compute_node.shipping.commit_gate import CommitGate, WalAges
 
 START = 1000

@@ -16,7 +16,7 @@ import pytest
 from boreal.engines.mysql import settings as mysql_settings
 from boreal.engines.postgres import settings as postgres_settings
 from boreal.errors import BadUsage, UnknownVolume
-from boreal.eviction import (
+from boreal.model.eviction import (
     EVICTION_SETTING,
     MIN_DEFAULT_BYTES,
     eviction_limit_mib,

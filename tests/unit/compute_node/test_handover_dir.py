@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from boreal.accounts import Account
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import BadUsage
+from boreal.system.accounts import Account
 from boreal.types import InstanceName
 from compute_node.config import ComputeConfig
 from compute_node.engines import engine_named

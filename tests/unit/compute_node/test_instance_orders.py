@@ -6,9 +6,9 @@ Method: a MySQL instance without storage nodes, which gets as far as the start o
 import asyncio
 from dataclasses import replace
 
-from boreal.accounts import Account
 from boreal.engines import MYSQL
 from boreal.engines.mysql.binaries import MysqlBinaries
+from boreal.system.accounts import Account
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig
 from compute_node.engines import InstanceSpec

@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-from boreal.accounts import Account
 from boreal.quorum.lease import DRIFT, LEASE_S
+from boreal.system.accounts import Account
 from compute_node.lease import HELD_BACK, NOT_NEEDED, Lease
 
 

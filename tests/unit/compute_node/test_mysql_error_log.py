@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import shutil
 
-from boreal.accounts import Account
+from boreal.system.accounts import Account
 from compute_node.engines.mysql.server.query_logs import ErrorLogCopy
 from compute_node.server_logs import prepare_directory
 

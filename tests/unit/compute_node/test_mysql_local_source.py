@@ -12,12 +12,12 @@ from types import SimpleNamespace
 
 import pytest
 
+from boreal.concurrency.tasks import task_group
 from boreal.engines.mysql import items
 from boreal.engines.mysql.items import NO_SPACE, PAGE_BYTES, Kind, fork_of
 from boreal.engines.mysql.native.summary import Summarizer
 from boreal.engines.mysql.volume_state import VolumeFile
 from boreal.quorum import Lineage
-from boreal.tasks import task_group
 from compute_node.engines.mysql.bundles import DurableState
 from compute_node.engines.mysql.reader import Reader
 from compute_node.engines.mysql.replication.local_source import LocalSource, _Feed

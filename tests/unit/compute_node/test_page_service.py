@@ -21,9 +21,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from boreal.accounts import Account
+from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import BadUsage, BorealError, Internal, NotMaterializable, StaleEpoch
-from boreal.tasks import TaskGroup
+from boreal.system.accounts import Account
 from boreal.types import PAGE_BYTES, BlockNumber, Epoch, Fork, Lsn, PageKey, RelationFork
 from compute_node.engines.postgres.pages.prefetch import MAX_FETCH
 from compute_node.engines.postgres.pages.service import AHEAD_PAGES, PageService

@@ -21,8 +21,8 @@ from boreal.errors import (
     UnknownOutcome,
     Unreachable,
 )
-from boreal.frames import MAX_FRAME_BYTES
 from boreal.rpc.edge import error_to_wire
+from boreal.rpc.frames import MAX_FRAME_BYTES
 from boreal.rpc.generated import common_pb2, storage_pb2
 from boreal.types import PAGE_BYTES, NodeName
 from compute_node.storage.page_stream import MAX_CALLS, PageStream

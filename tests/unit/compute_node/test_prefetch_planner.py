@@ -13,7 +13,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from boreal.accounts import Account
+from boreal.system.accounts import Account
 from boreal.types import PAGE_BYTES, BlockNumber, Fork, Lsn, PageKey, RelationFork
 from compute_node.engines.postgres.pages.invalidations import InvalidationCounter
 from compute_node.engines.postgres.pages.prefetch import ReadAhead

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import pytest
 
-from boreal.encryption import Keys
 from boreal.errors import NotNow
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.replicator_pb2 import ArchiveAccess
+from boreal.security.encryption import Keys
 from compute_node.replicator.access import Access
 from compute_node.replicator.config import ReplicatorConfig
 

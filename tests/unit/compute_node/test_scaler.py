@@ -12,11 +12,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from boreal.capacity import SCALE_DOWN_SETTING, CapacityRange, size_of
 from boreal.engines.mysql import settings as mysql
 from boreal.engines.postgres import settings as postgres
 from boreal.errors import BadUsage
-from boreal.instance_size import Size, write_size
+from boreal.model.capacity import SCALE_DOWN_SETTING, CapacityRange, size_of
+from boreal.model.instance_size import Size, write_size
 from boreal.rpc.generated import compute_pb2, control_pb2
 from compute_node.cluster_view import ClusterView
 from compute_node.metrics import IoCounts

@@ -13,7 +13,7 @@ from itertools import pairwise
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from boreal.capacity import ACU_CPUS, DEFAULT_SCALE_DOWN_S, CapacityRange
+from boreal.model.capacity import ACU_CPUS, DEFAULT_SCALE_DOWN_S, CapacityRange
 from compute_node.scaling.controller import Policy, Reading, State, decide
 from compute_node.scaling.resources import MemoryUse, cache_share_bytes
 

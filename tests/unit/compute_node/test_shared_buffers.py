@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from boreal.accounts import Account
-from boreal.capacity import CapacityRange
 from boreal.engines.postgres.binaries import PostgresBinaries
-from boreal.instance_size import Size, write_size
-from boreal.memory import memory_limit_bytes
+from boreal.model.capacity import CapacityRange
+from boreal.model.instance_size import Size, write_size
+from boreal.system.accounts import Account
+from boreal.system.memory import memory_limit_bytes
 from compute_node.config import ComputeConfig
 from compute_node.engines.postgres.server import configuration, prewarm
 from compute_node.engines.postgres.server.buffer_cache import CacheLimit

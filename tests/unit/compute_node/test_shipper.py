@@ -18,9 +18,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from boreal.errors import BelowLogStart, CorruptWal, Internal, StaleEpoch
-from boreal.frames import MAX_APPEND_BYTES, FrameReader
 from boreal.quorum import SIX_WAY, DurabilityTracker, Lineage
 from boreal.quorum.lease import LEASE_S
+from boreal.rpc.frames import MAX_APPEND_BYTES, FrameReader
 from boreal.rpc.generated import storage_pb2
 from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn, NodeName, VolumeId
 from compute_node.shipping.group_commit import GroupCommit

@@ -2,7 +2,7 @@
 
 import pytest
 
-from boreal.accounts import Account
+from boreal.system.accounts import Account
 from compute_node.engines.templates import Template
 
 FILES = {"empty": b"", "sub/text": b"text", "sub/padded": b"start" + bytes(300_000)}

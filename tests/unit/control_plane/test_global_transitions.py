@@ -11,8 +11,8 @@ from dataclasses import replace
 import pytest
 
 from boreal.errors import BadUsage, MalformedRequest, NotNow
+from boreal.model.regions import region_number
 from boreal.quorum.terms import next_term, term_of, term_start
-from boreal.regions import region_number
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, Member
 from control_plane.cluster.events import EventKind
 from control_plane.cluster.membership import Change, Membership, Stage

@@ -2,8 +2,8 @@
 
 import pytest
 
+from boreal.client.kubernetes_api import CLUSTER_LABEL, COMPONENT_LABEL, NAME_LABEL
 from boreal.errors import BadUsage
-from boreal.kubernetes_api import CLUSTER_LABEL, COMPONENT_LABEL, NAME_LABEL
 from control_plane.runtime.kubernetes_logs import choose_pod
 from control_plane.runtime.kubernetes_objects import INSTANCE_LABEL
 

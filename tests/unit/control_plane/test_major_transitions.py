@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from boreal.errors import BadUsage
-from boreal.former_majors import engine_of_volume, major_at
+from boreal.model.former_majors import engine_of_volume, major_at
 from boreal.rpc.generated.catalog_pb2 import (
     BlueGreen,
     ClusterSpec,

@@ -9,8 +9,8 @@ import random
 import pytest
 from dns import message, rcode
 
-from boreal.host_names import HostNames
-from boreal.loopback import Hosts
+from boreal.model.host_names import HostNames
+from boreal.model.loopback import Hosts
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from control_plane.endpoints.load_balancing import Route
 from control_plane.endpoints.rehearsal.dns_records import WriterRecord, member_at

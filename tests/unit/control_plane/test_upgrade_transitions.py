@@ -15,7 +15,7 @@ import pytest
 
 from boreal.client.upgrades import UNDER_WAY
 from boreal.errors import BadUsage, NotNow
-from boreal.maintenance import Window
+from boreal.model.maintenance import Window
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, EngineBuild, InstanceSpec, Upgrade
 from control_plane.catalog.plan import Observed, plan
 from control_plane.catalog.upgrades import choice, transitions

@@ -15,11 +15,11 @@ import pytest
 from grpc import aio
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
-from boreal.certificates import issue
 from boreal.names import HOST
 from boreal.rpc.edge import open_channel
 from boreal.rpc.health import add_health
 from boreal.rpc.identity import PEER_NAME, Identity
+from boreal.security.certificates import issue
 from tests.support.waiting import TIMEOUT_S
 
 

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from boreal.frames import FrameBuffer, frame
+from boreal.rpc.frames import FrameBuffer, frame
 from boreal.rpc.generated.storage_pb2 import PageAnswer, PageImages
 from boreal.rpc.page_frames import framed, unframed
 from boreal.types import PAGE_BYTES

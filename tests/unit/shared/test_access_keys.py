@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from botocore.exceptions import ClientError
 
-from boreal.access_keys import AccessKeys
 from boreal.errors import BadUsage
+from boreal.security.access_keys import AccessKeys
 from tests.support.aws_api.serving import Handler, client, serving
 
 

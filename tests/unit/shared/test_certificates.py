@@ -18,9 +18,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from boreal.certificates import AUTHORITY_LIFE, LIFE, LOCAL_NAMES, RENEW_WITHIN, issue
 from boreal.errors import BadUsage
 from boreal.rpc.identity import Identity
+from boreal.security.certificates import AUTHORITY_LIFE, LIFE, LOCAL_NAMES, RENEW_WITHIN, issue
 from boreal_cli.main import main
 
 _NOW = datetime(2026, 11, 23, tzinfo=UTC)

@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from boreal.errors import BadUsage
-from boreal.local import allocation, cluster, ports, prometheus
+from boreal.local import allocation, cluster, ports
 from boreal.names import HOST, ZONES
 from tests.support.services import needs_root
 
@@ -226,10 +226,10 @@ def test_prometheus_looks_at_a_clone_while_it_runs(config: cluster.ClusterConfig
     dev.data_dir.mkdir(parents=True)
     dev.save()
     assert list(config.data_dir.glob("clusters/*.json")) == []
-    prometheus.write_targets(dev, {"db-1"})
+    dev.write_metrics_targets({"db-1"})
     (path,) = config.data_dir.glob("clusters/*.json")
     (target,) = json.loads(path.read_text())
     assert target["targets"] == [f"127.0.0.1:{dev.compute[0].metrics_port}"]
     assert target["labels"] == {"instance": "dev/db-1", "component": "compute", "cluster": "dev"}
-    prometheus.write_targets(dev, {})
+    dev.write_metrics_targets({})
     assert not path.exists()

@@ -11,8 +11,8 @@ from contextlib import suppress
 
 import pytest
 
-from boreal.data_filter import MAX_PATTERNS, default_text, parse
 from boreal.errors import BadUsage
+from boreal.model.data_filter import MAX_PATTERNS, default_text, parse
 
 
 @pytest.mark.parametrize(

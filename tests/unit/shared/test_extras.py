@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from boreal.extras import install_command, requirement
+from boreal.installation.extras import install_command, requirement
 
 _GIT = {"vcs": "git", "commit_id": "abc123"}
 
@@ -40,7 +40,7 @@ def test_this_checkouts_command():
 
 
 _WAIT = (
-    "import pathlib, sys; from boreal.extras import wait_for_installation; "
+    "import pathlib, sys; from boreal.installation.extras import wait_for_installation; "
     "wait_for_installation(pathlib.Path(sys.argv[1])); "
     "sys.exit(not pathlib.Path(sys.argv[1], '.installed-extras').exists())"
 )

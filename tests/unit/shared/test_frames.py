@@ -13,7 +13,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from boreal.errors import OversizeRequest
-from boreal.frames import MAX_APPEND_BYTES, MAX_FRAME_BYTES, FrameReader, frame
+from boreal.rpc.frames import MAX_APPEND_BYTES, MAX_FRAME_BYTES, FrameReader, frame
 
 _MESSAGES = st.lists(st.binary(max_size=300), max_size=8)
 

@@ -19,9 +19,9 @@ from botocore.credentials import Credentials
 from botocore.session import Session
 
 from boreal.errors import InvalidToken
-from boreal.host_names import HostNames
-from boreal.iam_token import MAX_BYTES, check
+from boreal.model.host_names import HostNames
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, CustomEndpoint, InstanceSpec
+from boreal.security.iam_token import MAX_BYTES, check
 
 KEY, SECRET = "AKIAEXAMPLE000000001", "a secret/with+signs="
 KEYS = {KEY: SECRET, "AKIAEXAMPLE000000002": "another"}

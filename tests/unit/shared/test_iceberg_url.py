@@ -9,8 +9,8 @@ import random
 
 import pytest
 
+from boreal.archive.iceberg_url import check_iceberg_url, parse_iceberg_url
 from boreal.errors import BadUsage
-from boreal.iceberg_url import check_iceberg_url, parse_iceberg_url
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from boreal.identifiers import find_instance, with_identifiers, zone_of
+from boreal.model.identifiers import find_instance, with_identifiers, zone_of
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
 
 

@@ -4,8 +4,8 @@ import os
 
 import pytest
 
-from boreal import libraries
 from boreal.errors import BadUsage
+from boreal.system import libraries
 
 
 def test_a_copy_is_made_once_and_is_readable_whatever_the_umask(tmp_path):

@@ -9,7 +9,12 @@ from dataclasses import dataclass
 
 import pytest
 
-from boreal.load_aware_timeout import LoadAwareTimeout, counted_s, held_up_s, stretched_s
+from boreal.concurrency.load_aware_timeout import (
+    LoadAwareTimeout,
+    counted_s,
+    held_up_s,
+    stretched_s,
+)
 
 
 @dataclass

@@ -17,7 +17,6 @@ import pytest
 from prometheus_client import Metric
 from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
-from boreal.certificates import issue
 from boreal.errors import BadUsage
 from boreal.names import HOST
 from boreal.observability import metrics
@@ -25,6 +24,7 @@ from boreal.observability.histogram import Durations, Sizes
 from boreal.observability.metrics import counter, gauge, gauges, histograms, served
 from boreal.rpc.edge import use_identity
 from boreal.rpc.identity import Identity
+from boreal.security.certificates import issue
 from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S
 

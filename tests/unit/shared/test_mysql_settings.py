@@ -10,7 +10,7 @@ import pytest
 from boreal.engines.mysql.parameters import PARAMETERS
 from boreal.engines.mysql.settings import admit, parse, value_of
 from boreal.errors import BadUsage
-from boreal.instance_size import Size
+from boreal.model.instance_size import Size
 
 SIZE = Size(cpus=2, memory_mib=1024)
 

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from boreal.replay_lag import ReplayLag
+from boreal.model.replay_lag import ReplayLag
 from boreal.types import Lsn
 from tests.support.seeds import seeds
 

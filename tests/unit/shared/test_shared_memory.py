@@ -2,7 +2,7 @@
 
 import mmap
 
-from boreal.shared_memory import FencedWords
+from boreal.system.shared_memory import FencedWords
 
 
 def test_fenced_words_are_the_mappings_and_let_it_close():

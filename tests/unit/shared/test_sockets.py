@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 import uvloop
 
-from boreal.certificates import issue
 from boreal.names import HOST
 from boreal.rpc.identity import PEER_NAME, Identity
-from boreal.sockets import GIVE_UP_MS, notice_silence
+from boreal.security.certificates import issue
+from boreal.system.sockets import GIVE_UP_MS, notice_silence
 
 
 async def options(identity: Identity | None) -> tuple[int, int]:

@@ -9,7 +9,7 @@ import subprocess
 
 import pytest
 
-from boreal.syscalls import memfd_create, pidfd_open
+from boreal.system.syscalls import memfd_create, pidfd_open
 from tests.support.waiting import TIMEOUT_S
 
 

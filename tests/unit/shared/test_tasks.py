@@ -10,8 +10,8 @@ from contextlib import suppress
 
 import pytest
 
+from boreal.concurrency.tasks import Backoff, TaskGroup, run_all
 from boreal.errors import Failed
-from boreal.tasks import Backoff, TaskGroup, run_all
 
 
 async def iterations(count):

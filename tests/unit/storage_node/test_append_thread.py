@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 
-from boreal.frames import frame
 from boreal.rpc import framed_streams
 from boreal.rpc.edge import volume_ref
+from boreal.rpc.frames import frame
 from boreal.rpc.generated import storage_pb2
 from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn
 from storage_node.framed import MAX_CONNECTIONS

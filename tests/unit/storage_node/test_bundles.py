@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from boreal.encryption import NO_CIPHER, VolumeCipher
 from boreal.errors import CorruptData, MalformedRequest, NoBundle, OversizeRequest
 from boreal.rpc.generated import storage_pb2
+from boreal.security.encryption import NO_CIPHER, VolumeCipher
 from boreal.types import KEPT_BUNDLES, Lsn
 from storage_node.log.bundles import (
     MAX_CONTENT_BYTES,

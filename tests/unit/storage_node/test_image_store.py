@@ -19,10 +19,10 @@ from types import SimpleNamespace
 import psutil
 import pytest
 
-from boreal import libraries
-from boreal.encryption import NO_CIPHER, VolumeCipher
 from boreal.engines.interface import PageFormat
 from boreal.errors import BadUsage, DiskFull, NotMaterializable
+from boreal.security.encryption import NO_CIPHER, VolumeCipher
+from boreal.system import libraries
 from boreal.types import BlockNumber, Fork, Lsn, PageKey, RelationFork
 from lab.faults import bits
 from storage_node.index import database, image_files, image_reclaim, image_store

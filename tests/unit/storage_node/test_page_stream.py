@@ -16,11 +16,11 @@ from typing import cast
 import pytest
 
 from boreal import errors
+from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import BorealError
-from boreal.frames import MAX_FRAME_BYTES, frame
 from boreal.rpc.edge import error_from_wire
+from boreal.rpc.frames import MAX_FRAME_BYTES, frame
 from boreal.rpc.generated import common_pb2, storage_pb2
-from boreal.tasks import TaskGroup
 from boreal.types import PAGE_BYTES, Epoch, Lsn, RelationFork
 from storage_node.framed import MAX_CONNECTIONS, FramedServer
 from storage_node.index.stored_run import StoredRun

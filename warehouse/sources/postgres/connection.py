@@ -11,9 +11,9 @@ from typing import Final, Self
 import psycopg
 from psycopg import pq
 
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.engines.majors import NO_TRANSACTION_TIMEOUT
 from boreal.errors import EngineError, Unreachable
-from boreal.load_aware_timeout import stretched_s
 from warehouse.interfaces import Access
 
 TIMEOUT_S: Final = 30.0

@@ -10,8 +10,8 @@ from contextlib import asynccontextmanager, closing
 from dataclasses import replace
 from typing import Final
 
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import BadUsage, EngineError, NotNow, Unreachable
-from boreal.load_aware_timeout import stretched_s
 from boreal.types import Lsn, format_lsn, parse_lsn
 from warehouse.errors import DatabaseMissing, PositionLost
 from warehouse.interfaces import Connect, Includes

@@ -9,8 +9,8 @@ from enum import IntEnum
 from functools import cache
 from typing import Any, Final
 
-from boreal import libraries
 from boreal.engines.mysql.items import PAGE_BYTES
+from boreal.system import libraries
 from boreal.types import PageKey
 
 Change = tuple[int, int, int, int]

@@ -7,10 +7,10 @@ import struct
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from boreal import libraries
 from boreal.engines.mysql import items
 from boreal.engines.postgres.wal.stream import RawRecord, ScanningStream
 from boreal.errors import CorruptWal
+from boreal.system import libraries
 from boreal.types import Lsn, format_lsn
 
 _EXTENT_KIND, _METADATA_KIND = 64, 65  # summary.c

@@ -9,8 +9,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from boreal import libraries
 from boreal.engines.postgres.installation import Content, Installation
+from boreal.system import libraries
 
 SOCKET_VARIABLE: Final = "BOREAL_AWS_SOCKET"
 """Names the socket of the agent, which connects it to the AWS API."""

@@ -1,4 +1,4 @@
-/* The memory barrier that Python lacks (boreal/shared_memory.py). */
+/* The memory barrier that Python lacks (boreal/system/shared_memory.py). */
 #include "log.h"
 
 EXPORT void

@@ -9,9 +9,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from boreal import libraries
 from boreal.engines.interface import SCANNED_PAGE, ScanBatch
 from boreal.engines.postgres.wal.block_refs import SCANNED_REFERENCE, Scanner
+from boreal.system import libraries
 from boreal.types import Lsn
 
 # block_refs.h

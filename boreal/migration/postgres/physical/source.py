@@ -15,10 +15,11 @@ from functools import cached_property
 from psycopg.conninfo import make_conninfo
 
 from boreal.client.control import Place
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
+from boreal.concurrency.waiting import wait_until
 from boreal.engines import POSTGRES
 from boreal.engines.majors import Major
 from boreal.errors import BadUsage, BorealError, Failed, NotNow, Unreachable
-from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.migration.postgres.capabilities import Capabilities
 from boreal.migration.postgres.checks import relations
 from boreal.migration.postgres.contents import phase
@@ -49,7 +50,6 @@ from boreal.names import DATABASE, IMPORT_INTERRUPTED, MASTER_USER
 from boreal.operations.printable import printable
 from boreal.rpc.generated.replicator_pb2 import SourceAccess
 from boreal.types import parse_lsn
-from boreal.waiting import wait_until
 
 _POLL_S = 0.1
 _STALLED_S = 600.0

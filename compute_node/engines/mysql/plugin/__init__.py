@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from boreal import libraries
 from boreal.engines.mysql.binaries import MysqlBinaries
 from boreal.quorum import SIX_WAY
+from boreal.system import libraries
 from compute_node.config import ComputeConfig
 from compute_node.replica_status import Row
 

@@ -20,7 +20,7 @@
 
 enum {
 	USER_BYTES = 96,
-	TOKEN_BYTES = 4096, /* boreal/iam_token.py */
+	TOKEN_BYTES = 4096, /* boreal/security/iam_token.py */
 	AGENT_TIMEOUT_S = 5
 };
 

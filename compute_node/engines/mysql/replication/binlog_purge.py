@@ -13,8 +13,8 @@ import pymysql
 from boreal.engines.mysql.volume_state import VolumeFile, VolumeState
 from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2, control_pb2
+from boreal.system.wall_clock import SettledClock
 from boreal.types import Lsn
-from boreal.wall_clock import SettledClock
 from compute_node.engines.mysql.context import InstanceContext
 from compute_node.engines.mysql.replication.binlog_dump import MAGIC, binlogs_of
 from compute_node.engines.mysql.replication.integrations import held_binlogs

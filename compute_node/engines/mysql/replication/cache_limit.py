@@ -10,9 +10,9 @@ import asyncio
 from collections.abc import Mapping
 from typing import Final, NoReturn
 
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import Moved
 from boreal.rpc.generated import compute_pb2
-from boreal.waiting import until_beat_s
 from compute_node.engines.mysql import shim
 from compute_node.engines.mysql.context import InstanceContext
 

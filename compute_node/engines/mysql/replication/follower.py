@@ -8,13 +8,13 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final, NoReturn, Protocol
 
+from boreal.concurrency.tasks import task_group
 from boreal.errors import BorealError, NotWriter, UnknownOutcome
 from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import compute_pb2_grpc
 from boreal.rpc.generated.compute_pb2 import BinlogSource, FollowerReport
 from boreal.rpc.request_streams import keep_peer_status
-from boreal.tasks import task_group
 from boreal.types import Lsn
 from compute_node.engines.mysql.replication.publisher import KEEPALIVE_S
 

@@ -14,12 +14,12 @@ from contextlib import closing
 from tempfile import SpooledTemporaryFile
 from typing import Final, NoReturn, Protocol
 
+from boreal.concurrency.tasks import raise_if_cancelled, task_group
 from boreal.engines.mysql.items import PAGE_BYTES, fork_of
 from boreal.engines.mysql.native.summary import Summarizer
 from boreal.engines.mysql.volume_state import VolumeFile
 from boreal.errors import CorruptData, MalformedRequest
 from boreal.observability import logs
-from boreal.tasks import raise_if_cancelled, task_group
 from boreal.types import BlockNumber, Lsn, format_lsn
 from compute_node.engines.live_wal.follower import Follower, Progress
 from compute_node.engines.live_wal.log_source import LogSource

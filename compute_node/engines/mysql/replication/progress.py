@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Final, NamedTuple
 
-from boreal.replay_lag import ReplayLag
+from boreal.model.replay_lag import ReplayLag
 from boreal.types import Lsn
 
 _MAX_MARKS: Final = 256

@@ -16,9 +16,9 @@ from typing import Final, NoReturn
 
 import pymysql
 
+from boreal.concurrency.threads import in_thread
 from boreal.engines.mysql.determinism import Hazard, hazards_of, subject_of
 from boreal.engines.mysql.tokens import quote_name
-from boreal.threads import in_thread
 from compute_node.engines.mysql.replication.generated_columns import GeneratedColumns
 from compute_node.engines.mysql.server.session import Session
 

@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from boreal.engines.mysql.binaries import MysqlBinaries
-from boreal.files import write_atomic
 from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
+from boreal.system.files import write_atomic
 from compute_node.config import ComputeConfig
 from compute_node.engines.mysql import plugin
 from compute_node.engines.mysql.server import accounts, performance_schema

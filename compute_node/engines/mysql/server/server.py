@@ -11,10 +11,10 @@ from typing import NoReturn
 
 import pymysql
 
+from boreal.concurrency.waiting import until_beat_s
 from boreal.engines.mysql import system_time_zone
 from boreal.engines.mysql.binaries import MysqlBinaries
 from boreal.errors import ProcessFailed
-from boreal.waiting import until_beat_s
 from compute_node.config import ComputeConfig, Settings
 from compute_node.engines.mysql.server.configuration import (
     data_directory,

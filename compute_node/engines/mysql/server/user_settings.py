@@ -14,15 +14,15 @@ from typing import NoReturn
 
 import pymysql
 
-from boreal.capacity import CapacityRange, size_of
 from boreal.engines.mysql import system_time_zone
 from boreal.engines.mysql.parameters import OF_THE_AGENT, PARAMETERS
 from boreal.engines.mysql.settings import Value, value_of
 from boreal.errors import BadUsage, NotNow
-from boreal.instance_size import Size, size_or_machine
-from boreal.memory import memory_limit_bytes
+from boreal.model.capacity import CapacityRange, size_of
+from boreal.model.instance_size import Size, size_or_machine
 from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2
+from boreal.system.memory import memory_limit_bytes
 from compute_node.config import ComputeConfig, Settings
 from compute_node.engines.mysql.server import performance_schema, pool_sizing
 from compute_node.engines.mysql.server.server import Mysqld

@@ -21,10 +21,10 @@ from enum import IntEnum
 from functools import cache
 from pathlib import Path
 
-from boreal import libraries
-from boreal.accounts import Account
 from boreal.engines.mysql.items import NO_SPACE, PAGE_BYTES
 from boreal.engines.mysql.volume_state import VolumeFile, VolumeState
+from boreal.system import libraries
+from boreal.system.accounts import Account
 from compute_node.engines.mysql.shim.start_reads import BlockRange
 
 VDL = struct.Struct("<Q")

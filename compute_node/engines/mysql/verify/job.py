@@ -8,10 +8,10 @@ from contextlib import aclosing
 from dataclasses import dataclass
 from pathlib import Path
 
+from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.engines import MYSQL
 from boreal.engines.mysql.volume_state import VolumeState
 from boreal.errors import NotNow
-from boreal.load_aware_timeout import stretched_s
 from boreal.rpc.generated import compute_pb2
 from compute_node.engines.mysql import shim
 from compute_node.engines.mysql.bundles import Restore

@@ -8,8 +8,8 @@ from contextlib import aclosing
 
 import pymysql
 
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import NotNow
-from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.rpc.edge import identity_directory
 from boreal.rpc.generated import compute_pb2
 from boreal.types import NodeName

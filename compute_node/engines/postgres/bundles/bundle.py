@@ -17,10 +17,10 @@ from pathlib import Path
 
 import psycopg
 
+from boreal.concurrency.tasks import TaskGroup
+from boreal.concurrency.threads import in_thread
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import CorruptData, NotNow
-from boreal.tasks import TaskGroup
-from boreal.threads import in_thread
 from boreal.types import (
     PAGE_BYTES,
     WAL_SEGMENT_BYTES,

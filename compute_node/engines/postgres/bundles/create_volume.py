@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from boreal import locales
+from boreal.engines import locales
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.postgres.wal import last_record_end
 from boreal.errors import CorruptWal

@@ -14,8 +14,7 @@ import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from boreal import locales
-from boreal.engines import POSTGRES
+from boreal.engines import POSTGRES, locales
 from boreal.engines.postgres.binaries import TOOL_TIMEOUT_S, PostgresBinaries
 from boreal.errors import ProcessFailed
 from boreal.types import wal_file_name

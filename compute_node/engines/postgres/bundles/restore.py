@@ -6,10 +6,10 @@ import asyncio
 from collections.abc import Mapping
 from dataclasses import asdict
 
+from boreal.concurrency.threads import in_thread
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import QuorumUnavailable, StaleEpoch
 from boreal.observability import logs
-from boreal.threads import in_thread
 from boreal.types import Epoch, format_lsn
 from compute_node.config import ComputeConfig
 from compute_node.engines.live_wal.log_source import LogSource

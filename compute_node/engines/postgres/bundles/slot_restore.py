@@ -15,9 +15,9 @@ from pathlib import Path
 
 import psycopg
 
-from boreal.accounts import Account
 from boreal.errors import BorealError, CorruptData
 from boreal.observability import logs
+from boreal.system.accounts import Account
 from boreal.types import wal_file_name, wal_segment_start
 from compute_node.engines.postgres.bundles.slot_persistence import LOADED_REVISION
 from compute_node.engines.postgres.context import InstanceContext

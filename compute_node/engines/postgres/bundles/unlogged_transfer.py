@@ -22,10 +22,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from boreal.accounts import Account
 from boreal.errors import BorealError, NoBundle, NotNow, OversizeRequest
 from boreal.observability import logs
 from boreal.quorum import RecoveryPlan
+from boreal.system.accounts import Account
 from boreal.types import Epoch, Lsn, VolumeId, format_lsn
 from compute_node.engines.postgres.server import control_file, unlogged
 from compute_node.engines.postgres.server.pgdata import AGENT_DIRECTORY

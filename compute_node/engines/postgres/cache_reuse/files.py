@@ -7,9 +7,9 @@ import os
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+from boreal.concurrency.threads import in_thread
 from boreal.errors import BorealError, CorruptData, NotNow
 from boreal.observability import logs
-from boreal.threads import in_thread
 from boreal.types import (
     PAGE_BYTES,
     RELATION_SEGMENT_BLOCKS,

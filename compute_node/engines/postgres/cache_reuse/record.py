@@ -7,9 +7,9 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from boreal.accounts import Account
 from boreal.errors import CorruptData
 from boreal.names import CACHE_RECORD
+from boreal.system.accounts import Account
 from boreal.types import Lsn, VolumeId, record_end_before
 from compute_node.config import ComputeConfig
 from compute_node.engines.postgres.pages.invalidations import ended_evicting

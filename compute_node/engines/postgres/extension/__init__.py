@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from boreal import libraries
 from boreal.engines.majors import DEFAULT, Major
+from boreal.system import libraries
 
 SOCKET_VARIABLE = "BOREAL_LOGIN_SOCKET"
 """Names the socket where the agent checks IAM tokens (`server.logins`)."""

@@ -38,7 +38,7 @@
 
 enum {
 	MESSAGE_BYTES = 65535, /* PG_MAX_AUTH_TOKEN_LENGTH (auth.c) */
-	TOKEN_BYTES = 4096,	   /* boreal/iam_token.py */
+	TOKEN_BYTES = 4096,	   /* boreal/security/iam_token.py */
 	ANSWER_BYTES = 512,
 	AGENT_TIMEOUT_S = 5
 };

@@ -60,10 +60,10 @@ from typing import LiteralString, NamedTuple, NoReturn, Protocol
 import psycopg
 from cryptography.hazmat.primitives.poly1305 import Poly1305
 
+from boreal.concurrency.tasks import Backoff
+from boreal.concurrency.threads import in_thread
 from boreal.errors import BorealError, NotNow, StaleEpoch
 from boreal.observability import logs
-from boreal.tasks import Backoff
-from boreal.threads import in_thread
 from boreal.types import PAGE_BYTES, Fork, Lsn, RelationFork
 from compute_node.engines.postgres.pages.catalog_prefetch import FIRST_NORMAL_OID
 from compute_node.engines.postgres.pages.eviction_horizon import (

@@ -28,13 +28,13 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from boreal.accounts import Account
 from boreal.errors import BorealError
 from boreal.observability import logs
 from boreal.rpc import framed_streams
 from boreal.rpc.direct import OPENING, SOCKET_SUFFIX
 from boreal.rpc.edge import own_identity
-from boreal.shared_memory import fence
+from boreal.system.accounts import Account
+from boreal.system.shared_memory import fence
 from boreal.types import InstanceName, Lsn, NodeName, RelationFork
 from compute_node.storage.client import VolumeEpoch
 from compute_node.storage.read_path import AVOID_S

@@ -17,8 +17,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from boreal.accounts import Account
-from boreal.shared_memory import words_of
+from boreal.system.accounts import Account
+from boreal.system.shared_memory import words_of
 
 _SUFFIX = ".losses"
 _EVICTIONS, _TRUNCATIONS, _GENERATIONS = 0, 1, 2

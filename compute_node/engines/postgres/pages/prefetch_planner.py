@@ -21,8 +21,8 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from boreal.concurrency.threads import in_thread
 from boreal.observability import logs
-from boreal.threads import in_thread
 from boreal.types import BlockNumber, Lsn, PageKey
 from compute_node.engines.postgres.pages.catalog_prefetch import (
     BATCH_PAGES,

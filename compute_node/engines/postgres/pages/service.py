@@ -36,7 +36,6 @@ from pathlib import Path
 from socket import AF_UNIX, SO_SNDBUF, SOCK_STREAM, SOL_SOCKET, fromfd, send_fds
 from typing import Protocol
 
-from boreal.accounts import Account
 from boreal.errors import (
     BorealError,
     MalformedRequest,
@@ -45,6 +44,7 @@ from boreal.errors import (
 )
 from boreal.observability import logs
 from boreal.observability.histogram import Durations
+from boreal.system.accounts import Account
 from boreal.types import BlockNumber, Lsn, NodeName, Timeline, format_lsn
 from compute_node.engines.postgres.pages.catalog_prefetch import FIRST_NORMAL_OID
 from compute_node.engines.postgres.pages.direct import (

@@ -20,7 +20,7 @@ import struct
 from collections.abc import Mapping
 from pathlib import Path
 
-from boreal.accounts import Account
+from boreal.system.accounts import Account
 from boreal.types import PAGE_BYTES, Lsn, PageKey
 from compute_node.engines.postgres.pages.invalidations import CACHE_SLOTS, InvalidationCounter
 

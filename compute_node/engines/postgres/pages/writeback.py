@@ -15,9 +15,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple, NoReturn
 
+from boreal.concurrency.threads import in_thread
+from boreal.concurrency.waiting import until_beat_s
 from boreal.observability import logs
-from boreal.threads import in_thread
-from boreal.waiting import until_beat_s
 
 STEPS: Final = 80
 _STEP_S: Final = 0.25

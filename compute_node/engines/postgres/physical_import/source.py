@@ -15,11 +15,11 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Final
 
+from boreal.concurrency.threads import in_thread
 from boreal.engines import majors
 from boreal.engines.postgres.timelines import timelines_of
 from boreal.errors import BadUsage, CorruptData, Unreachable
 from boreal.quorum import Lineage
-from boreal.threads import in_thread
 from boreal.types import (
     Epoch,
     Lsn,

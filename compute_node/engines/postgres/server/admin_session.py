@@ -21,7 +21,7 @@ from urllib.parse import quote, urlencode
 import psycopg
 from psycopg import pq
 
-from boreal import locales
+from boreal.engines import locales
 from boreal.errors import ProcessFailed
 from boreal.observability import logs
 from compute_node.config import ADMIN

@@ -11,10 +11,10 @@ import mmap
 from collections.abc import Mapping
 from typing import Final
 
-from boreal.accounts import Account
-from boreal.capacity import CapacityRange
-from boreal.instance_size import Size
+from boreal.model.capacity import CapacityRange
+from boreal.model.instance_size import Size
 from boreal.observability import logs
+from boreal.system.accounts import Account
 from boreal.types import PAGE_BYTES
 from compute_node.config import ComputeConfig
 from compute_node.engines.postgres.server.buffer_cache import BufferCache, CacheLimit

@@ -25,9 +25,9 @@ from typing import LiteralString
 
 import psycopg
 
-from boreal.accounts import Account
+from boreal.concurrency.waiting import until_beat_s
 from boreal.observability import logs
-from boreal.waiting import until_beat_s
+from boreal.system.accounts import Account
 from compute_node.config import ADMIN
 from compute_node.engines.postgres.server import prewarm
 from compute_node.engines.postgres.server.pgdata import AGENT_DIRECTORY

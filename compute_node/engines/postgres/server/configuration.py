@@ -11,8 +11,7 @@ from types import MappingProxyType
 
 import psutil
 
-from boreal import locales
-from boreal.capacity import STEP_ACU, CapacityRange, size_of
+from boreal.engines import locales
 from boreal.engines.majors import Major
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.postgres.settings import (
@@ -25,9 +24,10 @@ from boreal.engines.postgres.settings import (
     render,
 )
 from boreal.errors import BadUsage, CorruptData
-from boreal.instance_size import read_size
-from boreal.memory import memory_limit_bytes
+from boreal.model.capacity import STEP_ACU, CapacityRange, size_of
+from boreal.model.instance_size import read_size
 from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
+from boreal.system.memory import memory_limit_bytes
 from compute_node import server_logs
 from compute_node.config import ADMIN, INTEGRATION, ComputeConfig
 from compute_node.engines.postgres import extension

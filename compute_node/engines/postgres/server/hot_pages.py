@@ -19,11 +19,11 @@ from typing import Final
 import psycopg
 from psycopg import sql
 
+from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import BorealError, NotNow
 from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
-from boreal.waiting import until_beat_s
 from compute_node.cluster_view import ClusterView
 from compute_node.engines.postgres.names import DATABASE
 from compute_node.engines.postgres.server.admin_session import Connection

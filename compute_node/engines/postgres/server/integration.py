@@ -14,8 +14,8 @@ from pathlib import Path
 import psycopg
 from psycopg import sql
 
-from boreal.accounts import Account
 from boreal.errors import BadUsage, NotNow
+from boreal.system.accounts import Account
 from compute_node.config import INTEGRATION
 from compute_node.engines.postgres.server import catalog
 from compute_node.engines.postgres.server.admin_session import AdminSessions, Connection

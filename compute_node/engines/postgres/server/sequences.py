@@ -12,8 +12,8 @@ from typing import Final, LiteralString, cast
 import psycopg
 from psycopg import sql
 
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import NotNow
-from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.observability import logs
 from compute_node.engines.postgres.server.server import Connection, Postgres
 

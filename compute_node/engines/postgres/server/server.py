@@ -14,13 +14,13 @@ from weakref import WeakSet
 
 import psycopg
 
+from boreal.concurrency.waiting import until_beat_s
 from boreal.engines.postgres import aws_extensions
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import ProcessFailed
 from boreal.observability import logs
 from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
 from boreal.types import Lsn, parse_lsn, record_end_before
-from boreal.waiting import until_beat_s
 from compute_node.config import ComputeConfig, Settings
 from compute_node.engines.postgres import extension, shim
 from compute_node.engines.postgres.names import DATABASE

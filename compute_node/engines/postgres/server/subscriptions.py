@@ -15,8 +15,8 @@ from pathlib import Path
 
 import psycopg
 
-from boreal.accounts import Account
 from boreal.observability import logs
+from boreal.system.accounts import Account
 from compute_node.engines.postgres.server.admin_session import AdminSessions, Connection
 from compute_node.engines.postgres.server.catalog import (
     LOCK_TIMEOUT,

@@ -24,8 +24,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
-from boreal.accounts import Account
 from boreal.errors import CorruptData
+from boreal.system.accounts import Account
 from boreal.types import PAGE_BYTES, Fork
 from compute_node.engines.postgres.server.pgdata import (
     AGENT_DIRECTORY,

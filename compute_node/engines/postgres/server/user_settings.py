@@ -14,7 +14,6 @@ from types import MappingProxyType
 
 import psycopg
 
-from boreal.capacity import CapacityRange
 from boreal.engines.formulas import is_formula
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.postgres.settings import (
@@ -28,7 +27,8 @@ from boreal.engines.postgres.settings import (
 )
 from boreal.engines.postgres.trial_start import Setting, trial_start
 from boreal.errors import BadUsage, NotNow, ProcessFailed
-from boreal.instance_size import size_or_machine
+from boreal.model.capacity import CapacityRange
+from boreal.model.instance_size import size_or_machine
 from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2
 from compute_node.config import ComputeConfig, Settings

@@ -17,9 +17,9 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from boreal import libraries
 from boreal.engines.majors import DEFAULT, Major
 from boreal.errors import BadUsage
+from boreal.system import libraries
 
 SOCKET_VARIABLE = "BOREAL_PAGE_SOCKET"
 """The environment variable by which PostgreSQL's shim finds its agent."""

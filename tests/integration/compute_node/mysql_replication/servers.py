@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from types import SimpleNamespace
 
-from boreal.tasks import task_group
+from boreal.concurrency.tasks import task_group
 from compute_node.engines.mysql.reader import Reader
 from compute_node.engines.mysql.replication.follower import Source
 from compute_node.engines.mysql.replication.import_channel import ImportChannel

@@ -15,7 +15,7 @@ import pytest
 
 from boreal.engines.mysql.items import NO_SPACE
 from boreal.engines.mysql.volume_state import VolumeFile
-from boreal.wall_clock import SettledClock
+from boreal.system.wall_clock import SettledClock
 from compute_node.engines.mysql.replication.binlog_purge import BinlogPurger
 from compute_node.engines.mysql.replication.integrations import grant
 from compute_node.engines.mysql.server.accounts import REPLICATION

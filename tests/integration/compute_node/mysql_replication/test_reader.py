@@ -15,8 +15,8 @@ from types import SimpleNamespace
 import pymysql
 import pytest
 
+from boreal.concurrency.tasks import task_group
 from boreal.errors import ProcessFailed
-from boreal.tasks import task_group
 from compute_node.engines.mysql.reader import MAX_LAG_S, Reader
 from compute_node.engines.mysql.replication import conflicts
 from compute_node.engines.mysql.replication.follower import Source

@@ -5,8 +5,8 @@ Method: `BufferPool` drives a real server, on which a transaction locks many row
 
 import pytest
 
+from boreal.concurrency.waiting import wait_until
 from boreal.errors import NotNow
-from boreal.waiting import wait_until
 from compute_node.engines.mysql.server.buffer_pool import BufferPool
 from tests.support.prepared_mysql import run
 from tests.support.waiting import TIMEOUT_S

@@ -11,11 +11,11 @@ import pymysql
 import pytest
 
 from aws_api.engines.no_effect import FIXED_IN_MYSQL
-from boreal.capacity import CapacityRange
 from boreal.engines.formulas import is_formula
 from boreal.engines.mysql.parameters import OF_THE_AGENT, PARAMETERS
 from boreal.errors import BadUsage
-from boreal.instance_size import Size, write_size
+from boreal.model.capacity import CapacityRange
+from boreal.model.instance_size import Size, write_size
 from compute_node.engines.mysql.server import query_logs
 from compute_node.engines.mysql.server.user_settings import UserSettings
 from compute_node.server_logs import ROTATE_AT_BYTES

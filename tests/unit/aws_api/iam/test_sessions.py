@@ -12,7 +12,7 @@ import string
 import pytest
 
 from aws_api.names import ACCOUNT
-from boreal.sigv4 import SignatureError
+from boreal.security.sigv4 import SignatureError
 from tests.support.aws_api.policies import allow, deny, document, trust
 
 ANNA, BERT = (f"arn:aws:iam::{ACCOUNT}:user/{name}" for name in ("anna", "bert"))

@@ -9,10 +9,10 @@ from __future__ import annotations
 import ctypes
 from enum import IntEnum
 
-from boreal import libraries
 from boreal.engines.majors import DEFAULT, Major
 from boreal.engines.native_redo import BatchRedo, SegmentAt
 from boreal.engines.postgres.wal import BlockRef, Rmgr, WalRecord
+from boreal.system import libraries
 from boreal.types import PAGE_BYTES
 
 RMGRS = frozenset((Rmgr.HEAP, Rmgr.HEAP2, Rmgr.BTREE, Rmgr.GIN))

@@ -39,7 +39,6 @@ from cryptography.hazmat.primitives.serialization import (
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from boreal.errors import BadUsage
-from boreal.files import make_directory, write_atomic
 from boreal.rpc.identity import (
     AUTHORITY_FILE,
     CERTIFICATE_FILE,
@@ -48,6 +47,7 @@ from boreal.rpc.identity import (
     PUBLIC_CERTIFICATE_FILE,
     PUBLIC_KEY_FILE,
 )
+from boreal.system.files import make_directory, write_atomic
 
 LOCAL_NAMES = ("localhost", "127.0.0.1", "::1")
 """The names by which clients reach this machine."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import platform
 from typing import Protocol
 
-from boreal import libraries
+from boreal.system import libraries
 
 
 class Words(Protocol):

@@ -32,7 +32,9 @@ def wait_for_installation(environment: Path = Path(sys.prefix)) -> None:
         return
     with (environment / _LOCK).open("rb") as lock:
         if not _is_free(lock):
-            from boreal.waiting import wait_until  # it loads asyncio, which `boreal dsn` avoids
+            from boreal.concurrency.waiting import (
+                wait_until,  # it loads asyncio, which `boreal dsn` avoids
+            )
 
             sys.stderr.write("waiting for make to finish installing optional packages ...\n")
             log = environment / "extras.log"

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Final
 
 from boreal.errors import BadUsage
-from boreal.files import make_directory, write_atomic
-from boreal.memory import memory_limit_bytes
+from boreal.system.files import make_directory, write_atomic
+from boreal.system.memory import memory_limit_bytes
 
 _FILE: Final = "size.json"
 _MIN_CPUS, _MAX_CPUS, _MIN_MIB = 0.05, 4096, 128

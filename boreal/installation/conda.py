@@ -19,8 +19,10 @@ from rattler import exceptions
 from rich.console import Console
 from rich.progress import BarColumn, DownloadColumn, Progress, TaskID
 
-from boreal import cached_files, conda_lock, locks
+from boreal.concurrency import locks
 from boreal.errors import BadUsage, CorruptData
+from boreal.installation import conda_lock
+from boreal.system import cached_files
 
 CHANNEL_VARIABLE = "BOREAL_CONDA_CHANNEL"
 """The URL or directory of a mirror of conda-forge."""

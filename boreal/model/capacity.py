@@ -8,7 +8,7 @@ from enum import StrEnum
 from typing import Final
 
 from boreal.errors import BadUsage
-from boreal.instance_size import Size
+from boreal.model.instance_size import Size
 
 STEP_ACU: Final = 0.5
 """Also the least capacity of an instance that runs."""

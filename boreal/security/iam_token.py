@@ -19,9 +19,9 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 from urllib.parse import unquote, urlsplit
 
-from boreal import sigv4
 from boreal.errors import InvalidToken
-from boreal.host_names import with_own_account_id
+from boreal.model.host_names import with_own_account_id
+from boreal.security import sigv4
 
 MAX_BYTES = 4096
 """Real tokens have 300 to 1,500."""
@@ -41,8 +41,8 @@ def check(
     """Raise InvalidToken, with the reason, unless `token` lets `role` log in.
 
     `addresses` are the database's HOST:PORT names; if there are none, any address is accepted. One
-    without a port is a name of `boreal.host_names`, which a token may have with any port, because
-    `boreal exec` chooses its own, and with any account ID.
+    without a port is a name of `boreal.model.host_names`, which a token may have with any port,
+    because `boreal exec` chooses its own, and with any account ID.
     `secret_of` returns an access key's secret, or None. `now` has a time zone.
     """
     address, parameters = _parse(token)

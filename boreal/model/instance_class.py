@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
-from boreal.instance_size import Size
+from boreal.model.instance_size import Size
 
 _NAME: Final = re.compile(r"db\.([a-z0-9]+)\.(medium|large|([1-9]\d?)?xlarge)", re.ASCII)
 _AURORAS_FAMILY: Final = re.compile(r"([rtx])\d[a-z]*", re.ASCII)

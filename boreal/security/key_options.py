@@ -1,4 +1,4 @@
-"""The command-line options for the master key (boreal.encryption)."""
+"""The command-line options for the master key (boreal.security.encryption)."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from boreal.encryption import Keys
+from boreal.security.encryption import Keys
 
 
 def key_options(command: Callable[..., Any]) -> Callable[..., Any]:

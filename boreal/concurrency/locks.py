@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO
 
-from boreal.waiting import wait_until
+from boreal.concurrency.waiting import wait_until
 
 _UNNOTICED_S = 1.0
 

@@ -18,11 +18,11 @@ from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
-from boreal import cached_files
-from boreal.accounts import Account
 from boreal.engines import POSTGRES
 from boreal.engines.downloads import cached_download
 from boreal.errors import BadUsage
+from boreal.system import cached_files
+from boreal.system.accounts import Account
 
 DEFAULT: Final = "C.UTF-8"
 """That of a cluster which names none. It sorts by code point."""

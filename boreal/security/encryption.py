@@ -52,7 +52,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from boreal.errors import BadUsage, CorruptData
-from boreal.files import write_atomic
+from boreal.system.files import write_atomic
 
 KEY_BYTES: Final = 32
 SALT_BYTES: Final = 16

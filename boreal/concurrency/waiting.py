@@ -9,8 +9,8 @@ import time
 from collections.abc import Callable
 from typing import TypeVar
 
-from boreal.load_aware_timeout import LoadAwareTimeout
-from boreal.syscalls import pidfd_open
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
+from boreal.system.syscalls import pidfd_open
 
 _T = TypeVar("_T")
 
@@ -24,7 +24,7 @@ def wait_until(
 ) -> _T:
     """Return the first true value of `condition`; raise `otherwise()` on a timeout.
 
-    An overloaded machine gets up to ten times as long (boreal/load_aware_timeout.py).
+    An overloaded machine gets up to ten times as long (boreal/concurrency/load_aware_timeout.py).
     """
     timeout = LoadAwareTimeout(timeout_s)
     while not (value := condition()):

@@ -10,7 +10,7 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
-from boreal.identifiers import identifier_of
+from boreal.model.identifiers import identifier_of
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
 
 ACCOUNT_ID: Final = "boreal"

@@ -8,8 +8,8 @@ from functools import cache
 from importlib.util import find_spec
 from pathlib import Path
 
-from boreal.cached_files import ensure_file
 from boreal.errors import BadUsage
+from boreal.system.cached_files import ensure_file
 
 _DIRECTORY = "boreal_libraries"
 """In site-packages, also for an editable install."""

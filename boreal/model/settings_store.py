@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 
 from boreal.errors import BadUsage, CorruptData
-from boreal.files import write_atomic
+from boreal.system.files import write_atomic
 
 FILE = "settings.json"
 """In the control plane's directory."""

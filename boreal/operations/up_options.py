@@ -1,0 +1,93 @@
+"""What a user asks of `boreal up`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from boreal.errors import BadUsage
+from boreal.local.exposure import Exposure
+from boreal.model.capacity import STEP_ACU, CapacityRange
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UpOptions:
+    """The options of `boreal up`. None keeps the current value, or the default if there is none."""
+
+    data_dir: Path
+    postgres_port: int | None = None
+    """The writer endpoint's."""
+    reader_port: int | None = None
+    """The reader endpoint's; by default the one after the writer endpoint's."""
+    readers: int | None = None
+    """The minimum number of readers."""
+    capacity: CapacityRange | None = None
+    """The range of the first cluster's serverless instances."""
+    retain_log_mib: int | None = None
+    history_bytes: int | None = None
+    """WAL retained for point-in-time restore and backtrack."""
+    history_s: int | None = None
+    """The maximum age of that WAL; 0 for no limit."""
+    backtrack_wal_bytes: int | None = None
+    """The most WAL that a storage node keeps for a backtrack window."""
+    cache_bytes: int | None = None
+    """Bound on an instance's local pages, 0 for none."""
+    settings: Mapping[str, str] = field(default_factory=dict)
+    """The engine's parameters."""
+    insecure: bool | None = None
+    """Whether to run without TLS."""
+    page_copies: int | None = None
+    """How many of a volume's six storage nodes materialize pages: all, or three."""
+    storage_nodes: int | None = None
+    """The minimum number of storage nodes."""
+    replace_after_s: int | None = None
+    """How long a storage node is silent before it is replaced; 0 for never."""
+    scrub_interval_s: int | None = None
+    """How often a storage node scrubs its copies; 0 for only on request."""
+    encrypt: bool = False
+    """Whether a new cluster is encrypted at rest."""
+    master_key: Path | None = None
+    """The master key file, instead of one in the cluster's directory."""
+    postgres: str | None = None
+    """The PostgreSQL 16 its instances are to run: a directory, or `bundled`."""
+    mysql: str | None = None
+    """The MySQL 8.4, likewise."""
+    allow_untested: bool = False
+    """Whether `postgres` and `mysql` may be newer than redo was tested with."""
+    engine: str | None = None
+    """The engine of a new cluster."""
+    engine_version: str | None = None
+    """Its major version, a version of that major, or a build with PostGIS."""
+    locale: str | None = None
+    """The locale of its databases."""
+    init_dir: Path | None = None
+    """The init scripts of a new fleet. They are only recorded; the command runs them."""
+    archive_url: str | None = None
+    """The fleet's archive; empty: the one in its directory."""
+    retention_days: int | None = None
+    """The backup retention period of the first cluster, and of those made from now on."""
+    archive_timeout_s: float | None = None
+    """How long durable WAL may wait for its upload."""
+    backup_wal_bytes: int | None = None
+    """The most WAL that a storage node keeps for a backup that lags."""
+    region: str | None = None
+    """The region of a new fleet."""
+    secondary_of: Path | None = None
+    """The fleet whose first cluster a new fleet's first cluster is to be a secondary of."""
+    global_cluster: str = ""
+    """The global cluster of that one; regions/joining.py fills it in."""
+    round_trip_ms: int | None = None
+    """The simulated distance to that fleet, and to the other members."""
+    exposure: Exposure | None = None
+    master_password: str | None = field(default=None, repr=False)
+    aws_port: int | None = None
+    access_key: tuple[str, str] | None = field(default=None, repr=False)
+    """These four are from `boreal serve`, for a fleet that is down."""
+
+    def __post_init__(self) -> None:
+        if self.secondary_of and self.capacity and not self.capacity.min_acu:
+            raise BadUsage(
+                "a member of a global cluster cannot pause, so its MIN cannot be 0; say "
+                f"--capacity {STEP_ACU}:{self.capacity.max_acu:g}"
+            )

@@ -1,0 +1,58 @@
+"""What the tests require of their cluster, by the pytest plugin's options."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from boreal.engines import POSTGRES, locales, majors
+from boreal.engines.versions import chosen_major
+from boreal.errors import BadUsage
+from boreal.local.cluster import ClusterConfig
+from boreal.names import ENGINE_TITLES
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Requirements:
+    """None accepts any value."""
+
+    engine: str | None = None
+    engine_version: str | None = None
+    locale: str | None = None
+
+    def accepts_default_fleet(self, first: ClusterConfig) -> bool:
+        """Whether a running fleet that nobody has named may be used, given its first cluster."""
+        return self.engine in {None, first.engine} and not (self.engine_version or self.locale)
+
+    def check(self, clone: ClusterConfig) -> None:
+        """Raise BadUsage unless a running clone has the engine, major version and locale."""
+        title = ENGINE_TITLES[clone.engine]
+        if self.engine not in {None, clone.engine}:
+            raise _mismatch(f"--boreal-engine is {self.engine}", f"runs {title}")
+        if self.engine_version and chosen_major(clone.engine, self.engine_version) != clone.major:
+            found = f"runs {title} {majors.numbered(clone.major).number}"
+            raise _mismatch(f"--boreal-engine-version is {self.engine_version}", found)
+        if self.locale:
+            found = _locale_of(clone) if clone.engine == POSTGRES else ""
+            if _normalized(found) != _normalized(self.locale):
+                locales.check(self.locale, clone.engine)  # it has a remedy for a missing locale
+                raise _mismatch(f"--boreal-locale is {self.locale}", f"has {found}")
+
+
+def _locale_of(clone: ClusterConfig) -> str:
+    """The locale that a new database gets."""
+    import psycopg
+
+    query = "SELECT datcollate FROM pg_database WHERE datname = 'template1'"
+    with psycopg.connect(clone.dsn) as connection:
+        ((locale,),) = connection.execute(query).fetchall()
+    return str(locale)
+
+
+def _normalized(locale: str) -> str:
+    """The C library takes en_US.UTF-8 and en_US.utf8 for the same locale."""
+    return locale.replace("-", "").lower()
+
+
+def _mismatch(asked: str, found: str) -> BadUsage:
+    remedy = "name another one with --boreal-from"
+    return BadUsage(f"{asked}, but the cluster to clone {found}; {remedy}")
