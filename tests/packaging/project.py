@@ -22,8 +22,8 @@ packages = {list(PRIVATE_PACKAGES)}
     **{f"namespaces/{name}/orders.py": "" for name in PRIVATE_PACKAGES},
     "killed.yaml": """
 cluster: {readers: 0}
-duration: 3s
-workloads: {ledger: {clients: 1, rate: 20}}
+duration: 5s
+workloads: {ledger: {clients: 4, rate: 200}}
 faults: [{at: 1s, kill: sn-1}]
 expectations: [nothing-lost]
 """,
