@@ -103,7 +103,8 @@ def error_from_wire(wire: common_pb2.Error) -> BorealError:
 
 def _from_rpc_error(error: aio.AioRpcError, peer: str, what: str) -> BorealError:
     trailing: Any = error.trailing_metadata() or ()
-    wire = dict(trailing).get(_ERROR_KEY)
+    # dict() takes the Metadata of an older grpcio for a mapping, and then fails.
+    wire = next((value for key, value in trailing if key == _ERROR_KEY), None)
     if isinstance(wire, bytes):
         return error_from_wire(common_pb2.Error.FromString(wire))
     detail = error.details() or error.code().name

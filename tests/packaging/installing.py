@@ -5,6 +5,7 @@ import shutil
 import subprocess
 import tempfile
 from contextlib import contextmanager
+from functools import cache
 from pathlib import Path
 
 from boreal.engines.downloads import cached_download
@@ -12,7 +13,7 @@ from boreal.installation import conda
 from boreal.system.accounts import Account
 
 ROOT = Path(__file__).parents[2]
-TOOLS = ("sh", "bash", "date", "env", "git", "uname")
+TOOLS = ("sh", "bash", "date", "env", "git", "uname", "basename", "sed")
 INHERITED = ("PIP_", "SSL_CERT_", "BOREAL_PORTS", "BOREAL_CONDA_CHANNEL", "AWS_EC2_METADATA_")
 
 
@@ -34,6 +35,7 @@ def copy_of_checkout(home):
     return home / "source"
 
 
+@cache  # root rewrites some of its bytecode, which a second call would take for damage
 def conda_python(version):
     prefix = cached_download(f"python-{version}")
     conda.install([f"python={version}"], prefix)

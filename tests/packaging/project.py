@@ -64,12 +64,13 @@ class Project:
     def create(cls, user, python):
         """Replace the former project. The user's caches stay."""
         project = cls(user)
-        shutil.rmtree(project.directory, ignore_errors=True)
+        for former in (project.directory, user["cwd"] / "venv"):  # root may have run its Python
+            shutil.rmtree(former, ignore_errors=True)
         for name, text in FILES.items():
             (project.directory / name).parent.mkdir(parents=True, exist_ok=True)
             (project.directory / name).write_text(text)
         give_away(project.directory)
-        run("uv", "venv", "--clear", f"--python={python}", "venv", **user)
+        run("uv", "venv", f"--python={python}", "venv", **user)
         return project
 
     @property

@@ -49,6 +49,15 @@ def test_only_a_newer_call_is_refused(boreal_aws):
     snapshot = {"DBClusterSnapshotIdentifier": "old", "DBClusterIdentifier": "main"}
     rds.create_db_cluster_snapshot(**snapshot)  # the model lacks members of its result
 """
+OLD_GRPC = """
+import pytest
+from boreal.errors import BadUsage
+from boreal.testing import cloned
+
+def test_an_error_of_the_control_plane_keeps_its_type():
+    with pytest.raises(BadUsage, match="absent"), cloned(source="absent"):
+        pass
+"""
 WITHOUT_BOREAL = """
 import importlib.util, os, boto3
 
@@ -103,9 +112,11 @@ def test_each_process_gets_its_own_packages_with_the_oldest_dependencies(project
     project.install("--editable=own")
     project.run(*IMPORT_OWN)
 
-    (project.directory / "checks/test_old.py").write_text(OLD_BOTOCORE)
+    of_old_versions = {"checks/test_botocore.py": OLD_BOTOCORE, "checks/test_grpc.py": OLD_GRPC}
+    for name, text in of_old_versions.items():
+        (project.directory / name).write_text(text)
     on_the_path = project.with_variables(PYTHONPATH=str(project.directory / "own"))
-    on_the_path.use_boreal(DATA_API, OWN_PACKAGE, "checks/test_old.py")
+    on_the_path.use_boreal(DATA_API, OWN_PACKAGE, *of_old_versions)
 
 
 @pytest.mark.long  # in short: the test above
@@ -114,7 +125,8 @@ def test_each_process_gets_its_own_packages_with_the_oldest_dependencies(project
     ("others", "python_path"),
     [
         pytest.param(("--editable=own", AIOBOTOCORE), "", id="editable,aiobotocore"),
-        pytest.param((S3FS, DBT), "own", id="PYTHONPATH,s3fs,dbt"),
+        # From 1.12, the installation of dbt-core downloads a file from GitHub.
+        pytest.param((S3FS, DBT, "dbt-core<1.12"), "own", id="PYTHONPATH,s3fs,dbt"),
         pytest.param(("lab", *OLD_DBT, OLD_BOTO3), "", id="lab,old-dbt,old-boto3"),
     ],
 )

@@ -24,8 +24,8 @@ def test_a_build_that_does_not_start_is_rolled_back(running):
     stack, writer = running.cluster, running.cluster.writer()
     with pytest.raises(AssertionError, match=f"keeps ending on {BROKEN}"):
         stack.boreal("upgrade", f"--to={BROKEN}", "--allow-downgrade")
+    whole(stack)  # an instance that does not answer yet has no version
     assert (versions(stack), stack.writer()) == ({BUNDLED_VERSION}, writer)
-    whole(stack)
 
 
 def test_main_moves_to_another_build_and_back_by_the_aws_api(running):

@@ -104,7 +104,8 @@ def test_it_measures_a_quorum(disk: Path, tmp_path: Path) -> None:
 def test_it_measures_boreal_whole_and_in_part(disk: Path, tmp_path: Path) -> None:
     """Also without its page processes, and past its endpoint, which is no cluster of its own."""
     systems = "--systems=boreal,boreal-pages-stopped,boreal-direct"
-    whole, stopped, direct = measure(disk, tmp_path, "--clients=2", systems)
+    # The backlog comes from heartbeats, so the load must outlast several of them.
+    whole, stopped, direct = measure(disk, tmp_path, "--clients=2", "--seconds=4", systems)
     assert (whole["system"], stopped["system"]) == ("boreal", "boreal-pages-stopped")
     assert direct["system"] == "boreal-direct"
     for outcome in (whole, stopped, direct):
