@@ -17,6 +17,10 @@ _REQUIRED: Final = ("AWS_ENDPOINT_URL", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_
 _CONFIG: Final = Config(
     retries={"total_max_attempts": 1}, connect_timeout=5, read_timeout=120, proxies={}
 )
+_UPGRADE: Final = (
+    f". It is newer than the installed botocore, {botocore.__version__}: upgrade botocore, or "
+    "install Boreal as a tool with pipx or uv"
+)
 
 
 class AwsRefusal(BadUsage):
@@ -57,6 +61,12 @@ class AwsClient:
             pages = self._client(service).get_paginator(operation).paginate(**parameters)
             return dict(pages.build_full_result())
 
+    def has_parameter(self, service: str, operation: str, name: str) -> bool:
+        """Whether the installed botocore knows this parameter of a call."""
+        meta = self._client(service).meta
+        model = meta.service_model.operation_model(meta.method_to_api_mapping[operation])
+        return name in model.input_shape.members
+
     def close(self) -> None:
         """Close its connections."""
         for each in self._clients.values():
@@ -90,7 +100,8 @@ class AwsClient:
             refusal.aws_code = details.get("Code", "")
             raise refusal from error
         except exceptions.ParamValidationError as error:
-            raise BadUsage(str(error)) from error
+            remedy = _UPGRADE if "Unknown parameter" in str(error) else ""
+            raise BadUsage(f"{error}{remedy}") from error
         except exceptions.ConnectionError as error:
             raise Unreachable(f"the AWS API at {self.url} does not answer: {error}") from error
         except exceptions.BotoCoreError as error:

@@ -21,6 +21,8 @@ DEFAULT_DATABASE: Final = "dev"
 
 _DATA: Final = "redshift-data"
 _SERVERLESS: Final = "redshift-serverless"
+_POLL_S: Final = 0.05
+"""Between the polls of a botocore that is too old to let the service wait."""
 
 Value = bool | int | float | str | bytes | None
 """As the Data API has it: decimals, dates and other types are their exact text."""
@@ -136,8 +138,11 @@ class Warehouse:
         return str(self._aws.call(_DATA, "execute_statement", Sql=sql, **where)["Id"])
 
     def poll(self, statement_id: str, *, wait_s: int = 0) -> Finished | None:
-        """None if the statement still runs after `wait_s`. Raises StatementFailed."""
+        """None if the statement still runs; it waits for up to `wait_s`. Raises StatementFailed."""
         options = {"WaitTimeSeconds": wait_s} if wait_s else {}
+        if options and not self._aws.has_parameter(_DATA, "describe_statement", *options):
+            options = {}
+            time.sleep(_POLL_S)
         found = self._aws.call(_DATA, "describe_statement", Id=statement_id, **options)
         if found["Status"] in ("FAILED", "ABORTED"):
             why = found.get("Error", "").removeprefix("ERROR: ")
