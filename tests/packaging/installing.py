@@ -13,7 +13,7 @@ from boreal.installation import conda
 from boreal.system.accounts import Account
 
 ROOT = Path(__file__).parents[2]
-TOOLS = ("sh", "bash", "date", "env", "git", "uname", "basename", "sed")
+TOOLS = ("sh", "bash", "basename", "date", "dirname", "env", "git", "realpath", "sed", "uname")
 INHERITED = ("PIP_", "SSL_CERT_", "BOREAL_PORTS", "BOREAL_CONDA_CHANNEL", "AWS_EC2_METADATA_")
 
 
