@@ -5,6 +5,7 @@ By default aiohttp answers them with its parser's text and its version, and logs
 
 from __future__ import annotations
 
+import asyncio
 from uuid import uuid4
 
 from aiohttp import web
@@ -37,6 +38,16 @@ class _Server(web.Server):
 
 class _Connection(web.RequestHandler):
     __slots__ = ()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Limit the wait for the first request, as aiohttp itself does only from 3.14.4 on."""
+        super().connection_made(transport)
+        if self._keepalive_handle is None:
+            self._loop.call_later(self.keepalive_timeout, self._close_if_unused)
+
+    def _close_if_unused(self) -> None:
+        if not self._request_count:
+            self.force_close()
 
     def handle_error(
         self,

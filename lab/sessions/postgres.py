@@ -49,7 +49,8 @@ class _Connection(psycopg.Connection[tuple[Any, ...]]):
 
     def wait(self, gen: PQGen[_T], *_arguments: Any, **_options: Any) -> _T:
         """psycopg waits for every reply here. Only its newest versions take a timeout."""
-        return super().wait(_within(self.left_s, gen), _POLL_S)
+        # The default, `wait_c`, does not resume the operation at an interval in psycopg 3.2.
+        return waiting.wait_poll(_within(self.left_s, gen), self.pgconn.socket, _POLL_S)
 
 
 class PostgresSession(Session):
