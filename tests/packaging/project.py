@@ -20,6 +20,7 @@ packages = {list(PRIVATE_PACKAGES)}
     **{f"own/{name}/__init__.py": "" for name in PRIVATE_PACKAGES},
     **{f"own/{name}/orders.py": "" for name in PRIVATE_PACKAGES},
     **{f"namespaces/{name}/orders.py": "" for name in PRIVATE_PACKAGES},
+    "pytest.ini": "",  # else pytest could take the file that `run_own_tests` leaves above it
     "killed.yaml": """
 cluster: {readers: 0}
 duration: 5s
