@@ -131,6 +131,7 @@ def test_the_cli_scales_mysql_by_cpu_and_the_drain_has_a_bound(account, create):
 
 @pytest.mark.long
 @pytest.mark.timeout(1800)
+@pytest.mark.expects("failover")  # deleting the writer promotes the reader, if that is fast enough
 def test_opentofu_sees_no_drift_and_added_readers_do_not_keep_the_cluster(
     fleet, account, create, tmp_path
 ):
