@@ -16,6 +16,7 @@ The shim checks the first two in each backend after it receives a client's messa
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import math
 import mmap
 import os
@@ -62,10 +63,10 @@ class Lease:
         try:
             account.own(path)
             os.ftruncate(descriptor, _BYTES)
-            self._map = mmap.mmap(descriptor, _BYTES)
+            self._memory = memoryview(mmap.mmap(descriptor, _BYTES))
         finally:
             os.close(descriptor)
-        self._words = words_of(memoryview(self._map))
+        self._words = words_of(self._memory)
         self._words[_UNTIL], self._words[_DRAINING] = NOT_NEEDED, 0
         self._words[_DURABLE], self._words[_COMMITS_UNTIL] = 0, NOT_NEEDED
         self._words[_REMOTE_APPLY] = self._words[_DISK_FULL] = self._words[_DROPS] = 0
@@ -92,6 +93,11 @@ class Lease:
     def durable(self, vdl: Lsn) -> None:
         """Publish the VDL. On the commit path."""
         self._words[_DURABLE] = vdl
+
+    @property
+    def durable_word(self) -> ctypes.c_uint64:
+        """The word that `durable` sets, for the commit thread. It keeps the file mapped."""
+        return ctypes.c_uint64.from_buffer(self._memory, 8 * _DURABLE)
 
     def limit_commits(self, until: float) -> None:
         """Make commits wait from this monotonic time on, which may be infinite."""
@@ -120,9 +126,8 @@ class Lease:
 
         Scrapes and heartbeats still use it until the instance has ended.
         """
-        self._words.release()
-        self._map.close()
-        self._words = memoryview(bytearray(_BYTES)).cast("Q")
+        self._memory = memoryview(bytearray(_BYTES))
+        self._words = words_of(self._memory)
         self.hold_back()
 
 

@@ -39,9 +39,12 @@ class StreamSpec(Generic[_Request]):
 class FramedServer:
     """Accepts the connections of one stream and tracks the open ones."""
 
-    def __init__(self, connect: Callable[[FramedServer], FramedConnection[Any]]) -> None:
-        """`connect` creates the protocol object for a new connection."""
+    def __init__(
+        self, connect: Callable[[FramedServer], FramedConnection[Any]], *, native_tls: bool = False
+    ) -> None:
+        """`connect` creates the protocol object for a new connection. See `framed_streams`."""
         self._connect = connect
+        self._native_tls = native_tls
         self._listener: framed_streams.Listener | None = None
         self.open: set[FramedConnection[Any]] = set()
         self.stopped = False
@@ -52,7 +55,7 @@ class FramedServer:
         """Listen and return the port; 0 picks a free one. BadUsage if it is in use."""
         try:
             self._listener = await framed_streams.listen(
-                self.connection, host, port, ticket_clients
+                self.connection, host, port, ticket_clients, native_tls=self._native_tls
             )
         except OSError as error:
             raise BadUsage(f"cannot listen on {host}:{port}: {error.strerror or error}") from error

@@ -9,14 +9,13 @@ Nothing in the file is durable: after a crash each process rewrites its fields.
 
 from __future__ import annotations
 
-import ctypes
 import mmap
 import os
 from pathlib import Path
 from typing import Self
 
 from boreal.errors import CorruptData
-from boreal.system.shared_memory import words_of
+from boreal.system.shared_memory import mapped_address, words_of
 from boreal.types import Epoch, Lsn
 
 _MAGIC = int.from_bytes(b"BOREALS1", "little")
@@ -34,12 +33,6 @@ _COPIED_BYTES, _COPY_TOTAL_BYTES = range(20, 22)
 _PAGE_SUSPECTS, _MATERIALIZED_TO = range(24, 26)
 # Written by both:
 _SUSPECT_WAL = 28
-
-
-def mapped_address(file: mmap.mmap) -> int:
-    """The address of a writable mapping, for C. Valid until the mapping is closed."""
-    # No reference to the buffer is kept: it would prevent closing the mapping.
-    return ctypes.addressof(ctypes.c_char.from_buffer(file))
 
 
 class SharedState:

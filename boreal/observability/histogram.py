@@ -70,6 +70,11 @@ class Sizes:
         self._counts[size.bit_length()] += 1
         self._sum += size
 
+    def add(self, counts: Sequence[int], total: int) -> None:
+        """Merge observations counted elsewhere: counts by bit length, and their sum."""
+        self._counts = [own + more for own, more in zip(self._counts, counts, strict=True)]
+        self._sum += total
+
     def reading(self) -> Reading:
         """A snapshot. An integer of b bits is at most 2**b - 1."""
         upto = list(accumulate(self._counts))

@@ -35,7 +35,7 @@ class DurabilityTracker:
         Pass the GC horizon of the previous writer. With the default, `durable`, writers that each
         write less than the limit never evict it.
         """
-        self._rule = rule
+        self.rule = rule
         self._scls: dict[NodeName, Lsn] = {}
         self._vdl = durable
         self._members: Members = {}
@@ -62,7 +62,7 @@ class DurabilityTracker:
         An absent segment counts with its last report, because it will need the rest.
         """
         scls = [scl for node, scl in self._scls.items() if node not in self._evicted]
-        return min(scls) if len(scls) == self._rule.copies - len(self._evicted) else None
+        return min(scls) if len(scls) == self.rule.copies - len(self._evicted) else None
 
     @property
     def evicted(self) -> frozenset[NodeName]:
@@ -81,7 +81,7 @@ class DurabilityTracker:
         for node in gone:
             self._scls.pop(node, None)
             self._copying_from.pop(node, None)
-        if len(self._members) == self._rule.copies:
+        if len(self._members) == self.rule.copies:
             self._copying_from |= dict.fromkeys(departed(members, self._members), self._vdl)
         self._members = dict(members)
         if gone:
@@ -99,7 +99,7 @@ class DurabilityTracker:
             remaining = self._members.keys() - evicted - {node}
             if (
                 self._vdl - self._stands_at(node) > limit_bytes
-                and len(remaining) >= self._rule.write
+                and len(remaining) >= self.rule.write
                 and len(remaining.intersection(with_pages)) >= MIN_PAGE_COPIES
             ):
                 evicted.add(node)
@@ -132,9 +132,9 @@ class DurabilityTracker:
         self._copying_from.setdefault(node, self._vdl)
 
     def _advance(self) -> Lsn:
-        if len(self._scls) > self._rule.copies:
-            raise Internal(f"{len(self._scls)} segments reported; there are {self._rule.copies}")
-        if len(self._scls) >= self._rule.write:
-            quorum_scl = sorted(self._scls.values(), reverse=True)[self._rule.write - 1]
+        if len(self._scls) > self.rule.copies:
+            raise Internal(f"{len(self._scls)} segments reported; there are {self.rule.copies}")
+        if len(self._scls) >= self.rule.write:
+            quorum_scl = sorted(self._scls.values(), reverse=True)[self.rule.write - 1]
             self._vdl = max(self._vdl, quorum_scl)
         return self._vdl

@@ -3,6 +3,9 @@
 Between machines they use TCP with mutual TLS. Within one machine a Unix socket leads to the same
 listener, which saves time on every commit and page read. There, only peers of the same user are
 accepted (SO_PEERCRED, unix(7)).
+
+A stream that C threads take over asks for `native_tls`. It then uses the system's libssl if there
+is one (boreal.rpc.tls_transport), and otherwise Python's, as the other streams do.
 """
 
 from __future__ import annotations
@@ -12,18 +15,19 @@ import os
 import socket
 import ssl
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import ExitStack, suppress
 from functools import partial
 from ipaddress import ip_address
 from typing import Any, Final, NamedTuple, TypeVar, cast
 
+from boreal.rpc import openssl
 from boreal.rpc.edge import own_identity
-from boreal.rpc.identity import PEER_NAME
+from boreal.rpc.identity import PEER_NAME, Identity
+from boreal.rpc.tls_transport import HANDSHAKE_S, TlsTransport
 from boreal.rpc.via import host_for
 from boreal.system.sockets import notice_silence
 
-_HANDSHAKE_S: Final = 5.0
 _SHUTDOWN_S: Final = 1.0
 """The timeout of the TLS shutdown: a dead peer never answers."""
 _BUFFER_BYTES: Final = 1024 * 1024
@@ -37,15 +41,19 @@ _Protocol = TypeVar("_Protocol", bound=asyncio.BaseProtocol)
 class Listener:
     """The TCP and Unix listening sockets of one framed stream."""
 
-    def __init__(self, servers: list[asyncio.Server]) -> None:
-        """The first of `servers` is the one on TCP."""
+    def __init__(self, servers: list[asyncio.Server], handshakes: Collection[TlsTransport]) -> None:
+        """The first of `servers` is the one on TCP. Its acceptors keep `handshakes` current."""
         self._servers = servers
+        self._handshakes = handshakes
         self.port = int(servers[0].sockets[0].getsockname()[1])
 
     def close(self) -> None:
         """Stop accepting."""
         for server in self._servers:
             server.close()
+        for transport in self._handshakes:
+            if not transport.handshake.done():
+                transport.abort()
 
     async def wait_closed(self) -> None:
         """Wait until all accepted connections have closed."""
@@ -80,11 +88,33 @@ class _TlsDispatcher(asyncio.Protocol):
         protocol.connection_made(transport)
 
 
+class _NativeTlsAcceptor(asyncio.Protocol):
+    """Moves an accepted TCP connection to a `TlsTransport` before anything is read from it."""
+
+    def __init__(
+        self,
+        protocol: Callable[[], asyncio.Protocol],
+        identity: Identity,
+        handshakes: set[TlsTransport],
+    ) -> None:
+        self._protocol = protocol
+        self._identity = identity
+        self._handshakes = handshakes
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        accepted = _take_socket(cast("asyncio.Transport", transport))
+        tls = TlsTransport(accepted, self._identity, self._protocol, is_server=True)
+        self._handshakes.add(tls)
+        tls.handshake.add_done_callback(lambda _: self._handshakes.discard(tls))
+
+
 async def listen(
     protocol: Callable[[], asyncio.Protocol],
     host: str,
     port: int,
     tickets: TicketClients | None = None,
+    *,
+    native_tls: bool = False,
 ) -> Listener:
     """Listen; port 0 means any. OSError if that fails.
 
@@ -93,16 +123,20 @@ async def listen(
     """
     loop = asyncio.get_running_loop()
     identity = own_identity()
+    handshakes: set[TlsTransport] = set()
     if identity is not None and tickets is not None:
         tls = _tls(identity.hosting_context(tickets.speak))
         tcp = await loop.create_server(
             partial(_TlsDispatcher, protocol, tickets), host, port, **tls
         )
+    elif identity is not None and native_tls and openssl.library_name():
+        acceptor = partial(_NativeTlsAcceptor, protocol, identity, handshakes)
+        tcp = await loop.create_server(acceptor, host, port)
     else:
         tls = {} if identity is None else _tls(identity.server_context())
         tcp = await loop.create_server(protocol, host, port, **tls)
     unix = await listen_unix(protocol, host, tcp.sockets[0].getsockname()[1])
-    return Listener([tcp] if unix is None else [tcp, unix])
+    return Listener([tcp] if unix is None else [tcp, unix], handshakes)
 
 
 async def listen_unix(
@@ -120,7 +154,9 @@ async def listen_unix(
     return None
 
 
-async def connect(protocol: Callable[[], _Protocol], host: str, port: int) -> _Protocol:
+async def connect(
+    protocol: Callable[[], _Protocol], host: str, port: int, *, native_tls: bool = False
+) -> _Protocol:
     """Connect by the Unix socket if possible, else by TCP. OSError if both fail.
 
     The kernel closes the connection if the peer stops answering (boreal.system.sockets).
@@ -129,16 +165,37 @@ async def connect(protocol: Callable[[], _Protocol], host: str, port: int) -> _P
     if (unix := connect_unix(host, port)) is not None:
         return (await loop.create_unix_connection(protocol, sock=unix))[1]
     identity = own_identity()
+    if identity is not None and native_tls and openssl.library_name():
+        return await _connect_native_tls(protocol, host, port, identity)
     tls = {} if identity is None else _tls(identity.client_context(), server_hostname=PEER_NAME)
     transport, connected = await loop.create_connection(protocol, host_for(host), port, **tls)
     notice_silence(transport)
     return connected
 
 
+async def _connect_native_tls(
+    protocol: Callable[[], _Protocol], host: str, port: int, identity: Identity
+) -> _Protocol:
+    factory = cast("Callable[[], asyncio.Protocol]", protocol)
+    transport = TlsTransport(await connect_tcp(host, port), identity, factory, is_server=False)
+    try:
+        if error := await transport.handshake:
+            raise error
+    except BaseException:
+        transport.abort()
+        raise
+    return cast("_Protocol", transport.get_protocol())
+
+
 async def connect_tcp(host: str, port: int) -> socket.socket:
-    """A plain TCP socket, to be passed to a ticket client. OSError if connecting fails."""
+    """A plain TCP socket, for a client that does its own TLS. OSError if connecting fails."""
     loop = asyncio.get_running_loop()
     transport, _ = await loop.create_connection(asyncio.Protocol, host_for(host), port)
+    return _take_socket(transport)
+
+
+def _take_socket(transport: asyncio.Transport) -> socket.socket:
+    """Close a TCP transport, and return its connection."""
     try:
         notice_silence(transport)
         return socket.socket(fileno=os.dup(transport.get_extra_info("socket").fileno()))
@@ -150,7 +207,7 @@ def _tls(context: ssl.SSLContext, **further: str) -> dict[str, Any]:
     """The event loop's arguments for a TLS connection."""
     return {
         "ssl": context,
-        "ssl_handshake_timeout": _HANDSHAKE_S,
+        "ssl_handshake_timeout": HANDSHAKE_S,
         "ssl_shutdown_timeout": _SHUTDOWN_S,
         **further,
     }

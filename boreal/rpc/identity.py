@@ -82,6 +82,11 @@ class Identity:
         """The content of ca.crt."""
         return self._authority
 
+    @property
+    def certificate_and_key(self) -> bytes:
+        """The contents of tls.crt and tls.key, for another TLS library."""
+        return self._certificate + b"\n" + self._key
+
     def ends_at(self) -> float:
         """The earliest expiry of its certificates, in Unix time. The authority outlasts them."""
         return _first_end(self._certificate + self._public_certificate)

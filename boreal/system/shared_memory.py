@@ -6,6 +6,8 @@ processors, such as Arm's, do so only across a fence.
 
 from __future__ import annotations
 
+import ctypes
+import mmap
 import platform
 from typing import Protocol
 
@@ -48,6 +50,12 @@ class FencedWords:
 def words_of(memory: memoryview) -> Words:
     """The words in these bytes. The native format accesses whole words, which `struct` may not."""
     return memory.cast("Q") if platform.machine() == "x86_64" else FencedWords(memory)
+
+
+def mapped_address(file: mmap.mmap) -> int:
+    """The address of a writable mapping, for C. Valid until the mapping is closed."""
+    # No reference to the buffer is kept: it would prevent closing the mapping.
+    return ctypes.addressof(ctypes.c_char.from_buffer(file))
 
 
 def fence() -> None:

@@ -91,6 +91,11 @@ class CommitGate:
         """Whether commits wait now."""
         return self._clock() >= self.deadline
 
+    @property
+    def has_limit(self) -> bool:
+        """Whether an RPO applies, so that `durable` must be called before commits are released."""
+        return self._ages is not None and self._rpo_s is not None
+
     def enforce(self, publish: Callable[[float], None]) -> None:
         """Pass the deadline to the server, now and at each change."""
         self._publish = publish

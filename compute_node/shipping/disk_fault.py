@@ -28,9 +28,14 @@ class InjectedDiskFault:
         self._until = monotonic() + fault.seconds
         self._random = random.Random()  # noqa: S311 - which append suffers is no secret
 
+    @property
+    def is_active(self) -> bool:
+        """Whether its time is not over yet."""
+        return monotonic() < self._until
+
     def delay_s(self) -> float | None:
         """The delay of the next append; None if it fails."""
         fault = self._fault
-        if monotonic() >= self._until or self._random.random() >= fault.share:
+        if not self.is_active or self._random.random() >= fault.share:
             return 0.0
         return fault.delays_s and self._random.uniform(*fault.delays_s)

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from boreal.types import Lsn
+from compute_node.shipping.commit_thread_state import NANOSECONDS, Groups
 
 WRITE_IO_BYTES = 4096
 """Aurora bills WAL that is sent together in these units, and its six copies once."""
@@ -64,9 +65,29 @@ class GroupCommit:
         self._vdl = vdl
         if self._began_at is not None and vdl >= self.end:
             self.counts.durable += 1
-            self.counts.took_s += self._loop.time() - self._began_at
+            # The event loop's clock is coarser than the commit thread's.
+            self.counts.took_s += max(self._loop.time() - self._began_at, 0.0)
             self._began_at = None
         self._flush()
+
+    @property
+    def is_throttled(self) -> bool:
+        """Whether the throttle is set, or its last timer still runs."""
+        return self.max_bytes_per_s is not None or self._timer is not None
+
+    def copy_to(self, groups: Groups) -> None:
+        """Let the commit thread release the next groups."""
+        groups.end, groups.began_ns = self.end, int((self._began_at or 0) * NANOSECONDS)
+
+    def copy_from(self, groups: Groups, log_end: Lsn, vdl: Lsn) -> None:
+        """Go on after the commit thread."""
+        self.end, self._began_at = Lsn(groups.end), groups.began_ns / NANOSECONDS or None
+        self.counts.write_ios += groups.write_ios
+        self.counts.sent_bytes += groups.sent_bytes
+        self.counts.durable += groups.durable
+        self.counts.took_s += groups.took_ns / NANOSECONDS
+        self._log_end = log_end
+        self.durable(vdl)
 
     def stop(self) -> None:
         """Cancel the timer."""

@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 WINDOW_S = 5.0
 _BITS = 5
 _STEP = 1 << (_BITS - 1)
 """Buckets per doubling of the latency: results are accurate to 1/16."""
-_BUCKETS = _STEP * 34
+BUCKETS = _STEP * 34
 """The last bucket begins above one hour."""
 
 
 def _bucket(latency_us: int) -> int:
     shift = max(0, latency_us.bit_length() - _BITS)
-    return min(shift * _STEP + (latency_us >> shift), _BUCKETS - 1)
+    return min(shift * _STEP + (latency_us >> shift), BUCKETS - 1)
 
 
-def _bucket_us(bucket: int) -> int:
+def upper_bound(bucket: int) -> int:
     """The upper bound of a bucket."""
     shift = max(0, bucket // _STEP - 1)
     return ((bucket - shift * _STEP + 1) << shift) - 1
@@ -37,6 +39,13 @@ class Latencies:
         bucket = _bucket(int(latency_s * 1e6))
         self._counts[bucket] = self._counts.get(bucket, 0) + 1
 
+    def add_counts(self, counts: Mapping[int, int], now: float) -> None:
+        """Add samples that were counted elsewhere, by bucket."""
+        if now >= self._until:
+            self._turn(now)
+        for bucket, count in counts.items():
+            self._counts[bucket] = self._counts.get(bucket, 0) + count
+
     def percentiles_us(self, now: float, *shares: float) -> list[int]:
         """The latency at each quantile in `shares` (ascending); 0 without samples."""
         if now >= self._until:
@@ -48,7 +57,7 @@ class Latencies:
         for bucket, count in kept:
             seen += count
             while len(found) < len(goals) and seen >= goals[len(found)]:
-                found.append(_bucket_us(bucket))
+                found.append(upper_bound(bucket))
         return found or [0] * len(shares)
 
     def _turn(self, now: float) -> None:

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from enum import Enum
-from functools import lru_cache
 from time import monotonic
-from typing import Any, NoReturn, cast
-
-from google.protobuf.message import DecodeError
+from typing import Any, NoReturn
 
 from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import (
@@ -20,7 +17,6 @@ from boreal.errors import (
     DiskFull,
     Internal,
     LineageNotAdopted,
-    MalformedRequest,
     StaleEpoch,
     UnknownOutcome,
     UnknownVolume,
@@ -29,9 +25,10 @@ from boreal.errors import (
 from boreal.observability import logs
 from boreal.observability.histogram import Durations
 from boreal.rpc import edge, framed_streams
-from boreal.rpc.frames import FrameReader
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.types import Lsn, NodeName, format_lsn
+from compute_node.shipping.append_stream import AppendStream, parse_ack
+from compute_node.shipping.commit_thread_state import NANOSECONDS, Link
 from compute_node.shipping.disk_fault import InjectedDiskFault
 from compute_node.shipping.latency import Latencies
 from compute_node.shipping.outbox import Batch, Outbox
@@ -119,53 +116,6 @@ class LinkReport:
     disk_full: bool = False
 
 
-@lru_cache(maxsize=8)
-def _acknowledged(body: bytes) -> tuple[int, bool]:
-    """An AppendResponse's SCL and `disk_full`, or raise its error. Cached: nodes answer alike."""
-    response = storage_pb2.AppendResponse.FromString(body)
-    if not response.HasField("ack"):
-        raise edge.error_from_wire(response.error)
-    return response.ack.scl, response.ack.disk_full
-
-
-class _AppendStream(asyncio.Protocol):
-    """The framed append stream to one node. `ended` resolves to the error that ended it."""
-
-    def __init__(self, peer: NodeName, on_response: Callable[[bytes], None]) -> None:
-        self._peer = peer
-        self._on_response = on_response
-        self._frames = FrameReader("Append")
-        self._transport: asyncio.Transport | None = None
-        self.ended: asyncio.Future[BorealError] = asyncio.get_running_loop().create_future()
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast("asyncio.Transport", transport)
-
-    def data_received(self, data: bytes) -> None:
-        try:
-            for body in self._frames.feed(data):
-                self._on_response(body)
-        except DecodeError:
-            self.end(MalformedRequest(f"{self._peer} sent what is not an AppendResponse"))
-        except BorealError as error:
-            self.end(error)
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        self.end(Unreachable(f"{self._peer} closed the connection" + (f": {exc}" if exc else "")))
-
-    def write(self, data: bytes) -> None:
-        """Send a frame. At most one append is in flight, so the write buffer stays small."""
-        if self._transport is not None and not self.ended.done():
-            self._transport.write(data)
-
-    def end(self, error: BorealError) -> None:
-        """Abort the connection; the first error wins."""
-        if not self.ended.done():
-            self.ended.set_result(error)
-        if self._transport is not None:
-            self._transport.abort()
-
-
 class StorageLink:
     """Ships the WAL to one storage node.
 
@@ -182,8 +132,9 @@ class StorageLink:
         self._buffer = outbox.buffer
         self._timing = timing
         self._scl = Lsn(0)
-        self._stream: _AppendStream | None = None
-        self._in_flight: Batch | None = None
+        self._stream: AppendStream | None = None
+        self._in_flight: Lsn | None = None
+        """The end of the batch that is in flight. It begins at `_scl`."""
         self._sent_at = 0.0
         self._sent_vdl = Lsn(0)
         self._fell_behind = asyncio.Event()
@@ -271,7 +222,7 @@ class StorageLink:
             asyncio.get_running_loop().call_later(delay_s, self._stream.write, batch.frame)
         else:
             self._stream.write(batch.frame)
-        self._in_flight = batch
+        self._in_flight = batch.end
         self._sent_vdl = batch.vdl
         self._sent_at = monotonic()
         if size_bytes := batch.end - batch.start:
@@ -282,7 +233,7 @@ class StorageLink:
     def _on_response(self, body: bytes) -> None:
         outbox = self._outbox
         try:
-            acknowledged, disk_full = _acknowledged(body)
+            acknowledged, disk_full = parse_ack(body)
         except DiskFull:
             if self._refused:
                 raise
@@ -293,19 +244,19 @@ class StorageLink:
         if (disk_full or self._refused) != self.disk_full:
             self.disk_full = not self.disk_full
             outbox.on_disks()
-        scl, batch = outbox.counted(acknowledged), self._in_flight
-        if batch is None:
+        scl, sent_end = outbox.counted(acknowledged), self._in_flight
+        if sent_end is None:
             raise Internal(f"{self.address.name} sent an unexpected acknowledgement")
-        if not batch.end <= scl <= self._buffer.end:
+        if not sent_end <= scl <= self._buffer.end:
             raise Internal(
                 f"{self.address.name} acknowledged {format_lsn(scl)}; it was sent the WAL up to "
-                f"{format_lsn(batch.end)} of {format_lsn(self._buffer.end)}"
+                f"{format_lsn(sent_end)} of {format_lsn(self._buffer.end)}"
             )
         now = self.heard_at = monotonic()
         self.contact_at = self._sent_at
         latency_s = now - self._sent_at
         self._ack_latency_s += (latency_s - self._ack_latency_s) * _LATENCY_SMOOTHING
-        if batch.end > batch.start:
+        if sent_end > self._scl:
             self._latencies.add(latency_s, now)
             self._acks.observe(latency_s)
         self._in_flight = None
@@ -316,7 +267,58 @@ class StorageLink:
         if scl < outbox.group_commit.end:
             self.kick()
 
-    # --- connection management ---
+    # --- the commit thread ---------------------------------------------------------------------
+
+    @property
+    def is_steady(self) -> bool:
+        """Whether the commit thread can take over this streaming link."""
+        return (
+            self._stream is not None
+            and self._stream.channel is not None
+            and self._scl == self._outbox.scls.get(self.address.name)
+            and not (self.disk_full or self._refused)
+            and not (self.injected_fault and self.injected_fault.is_active)
+        )
+
+    def copy_to(self, link: Link) -> None:
+        """Describe this steady link to the commit thread."""
+        if self._stream is not None:
+            link.channel = self._stream.channel
+        link.in_flight, link.sent_end = self._in_flight is not None, self._in_flight or 0
+        link.sent_vdl, link.sent_ns = self._sent_vdl, int(self._sent_at * NANOSECONDS)
+
+    def pause_reading(self) -> None:
+        """Leave the connection to the commit thread."""
+        if self._stream is not None:
+            self._stream.pause_reading()
+
+    def copy_from(self, link: Link) -> None:
+        """Take over what the commit thread has done, and finish sending its last append."""
+        self._scl, self._in_flight = Lsn(link.scl), Lsn(link.sent_end) if link.in_flight else None
+        self._sent_vdl, self._sent_at = Lsn(link.sent_vdl), link.sent_ns / NANOSECONDS
+        self.batches += link.batches
+        self.shipped_bytes += link.shipped_bytes
+        if link.heard_ns:
+            self.heard_at = link.heard_ns / NANOSECONDS
+            self.contact_at = link.contact_ns / NANOSECONDS
+            self._backoff_s = self._timing.backoff_first_s
+        if counts := link.acks_us.by_bucket():
+            acks = sum(counts.values())
+            weight = 1 - (1 - _LATENCY_SMOOTHING) ** acks
+            self._ack_latency_s += (link.acks_us.sum / acks / 1e6 - self._ack_latency_s) * weight
+            self._latencies.add_counts(counts, monotonic())
+            self._acks.add(link.acks_us.by_bit_length(), link.acks_us.sum)
+        if self._stream is not None and (unsent := link.unsent):
+            self._stream.write(unsent)
+
+    def resume(self, unhandled: bytes) -> None:
+        """Go on after `copy_from`, with the bytes that the commit thread has left."""
+        if self._stream is not None:
+            self._stream.resume_reading()
+            self._stream.data_received(unhandled)
+        self.kick()
+
+    # --- connection management -----------------------------------------------------------------
 
     async def run(self) -> None:
         """Stay connected until cancelled. Raises StaleEpoch if the node has fenced this writer."""
@@ -351,6 +353,7 @@ class StorageLink:
         if not isinstance(error, UnknownVolume) or self.heard_at is not None:
             self._always_lost = False
         if isinstance(error, UnknownVolume) and not (self._always_lost or self._departed):
+            self._outbox.detach_thread()
             self._outbox.lost(self.address.name)
         if self.state is not LinkState.CONNECTING:
             self._transition(LinkState.CONNECTING, f"{error.code}: {error.message}")
@@ -379,12 +382,12 @@ class StorageLink:
         )
 
     @asynccontextmanager
-    async def _open_stream(self) -> AsyncIterator[_AppendStream]:
+    async def _open_stream(self) -> AsyncIterator[AppendStream]:
         name, (host, _, port) = self.address.name, self.address.frames.rpartition(":")
-        stream = _AppendStream(name, self._on_response)
+        stream = AppendStream(name, self._on_response, self._outbox.detach_thread)
         try:
             async with asyncio.timeout(self._timing.connect_timeout_s):
-                await framed_streams.connect(lambda: stream, host, int(port))
+                await framed_streams.connect(lambda: stream, host, int(port), native_tls=True)
         except (OSError, TimeoutError) as error:
             raise Unreachable(f"{name} cannot be reached at {host}:{port}: {error!r}") from error
         self._stream, self._in_flight, self._sent_vdl = stream, None, Lsn(0)
@@ -392,8 +395,8 @@ class StorageLink:
         try:
             yield stream
         finally:
-            self._stream = None
             stream.end(Unreachable(f"the connection to {name} was dropped"))
+            self._stream = None
 
     async def _adopt(self, stub: storage_pb2_grpc.StorageLogAsyncStub) -> Lsn:
         outbox = self._outbox
@@ -409,7 +412,7 @@ class StorageLink:
         return self._checked(position)
 
     async def _catch_up(
-        self, stub: storage_pb2_grpc.StorageLogAsyncStub, stream: _AppendStream
+        self, stub: storage_pb2_grpc.StorageLogAsyncStub, stream: AppendStream
     ) -> None:
         """Wait until the node has fetched from its peers the WAL that has left the buffer."""
         outbox, name = self._outbox, self.address.name
@@ -429,6 +432,7 @@ class StorageLink:
         """The node's SCL, after checking that its WAL is this writer's."""
         if self._departed:
             raise Unreachable(f"{self.address.name} is no longer a member")
+        self._outbox.detach_thread()
         self.heard_at = monotonic()
         if edge.lineage_from_wire(position.lineage) != self._outbox.lineage:
             raise LineageNotAdopted(f"{self.address.name} follows another lineage")
@@ -440,7 +444,7 @@ class StorageLink:
             )
         return scl
 
-    async def _watch(self, stream: _AppendStream) -> None:
+    async def _watch(self, stream: AppendStream) -> None:
         """Return when the node's SCL has left the buffer; raise if the connection fails."""
         loop = asyncio.get_running_loop()
         interval_s = min(self._timing.ack_timeout_s, self._timing.contact_interval_s)
@@ -450,6 +454,7 @@ class StorageLink:
             nonlocal timer
             # All links use the same ticks, so the process wakes once, not six times.
             timer = loop.call_later(until_beat_s(interval_s), tick)
+            self._outbox.detach_thread()
             self._keep_contact()
             silent_s = monotonic() - self._sent_at
             if self._in_flight is not None and silent_s > self._timing.ack_timeout_s:
@@ -473,6 +478,7 @@ class StorageLink:
         _log.info(
             "storage link", node=self.address.name, was=self.state.value, now=to.value, why=why
         )
+        self._outbox.detach_thread()
         self.state = to
         self.disk_full = self.disk_full and to is not LinkState.CONNECTING
         self._outbox.on_disks()

@@ -1,12 +1,13 @@
 """State shared by a shipper's links: the WAL buffer, the batches cut from it, and the VDL.
 
-It has no I/O and no clock: the links send, and report acknowledgements to it.
+It has no I/O: the links send, and report acknowledgements to it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
+from time import monotonic
 
 from boreal.errors import StaleEpoch
 from boreal.observability.histogram import Sizes
@@ -15,12 +16,17 @@ from boreal.rpc import edge
 from boreal.rpc.frames import MAX_APPEND_BYTES, frame
 from boreal.rpc.generated import common_pb2, storage_pb2
 from boreal.types import Lsn, NodeName, VolumeId
+from compute_node.shipping.commit_latency import CommitLatency
+from compute_node.shipping.commit_thread_state import NANOSECONDS, ThreadState
 from compute_node.shipping.group_commit import GroupCommit
 from compute_node.shipping.wal_buffer import WalBuffer
 
 SLACK_BYTES = MAX_APPEND_BYTES
 """Accepted beyond `full`, because the producer can only pause after its current message."""
-
+_RESERVED_BYTES = 4 * MAX_APPEND_BYTES
+"""How far the commit thread may get ahead of Python's view of the buffer. That much of the oldest
+WAL is dropped early, but at most a quarter of the buffer.
+"""
 
 _DATA_TAG = bytes([storage_pb2.AppendRequest.DATA_FIELD_NUMBER << 3 | 2])
 """Field number and wire type, length-delimited (protobuf.dev/programming-guides/encoding)."""
@@ -69,12 +75,15 @@ class Outbox:
         self.pgmrpl = Lsn(0)
         self.on_disks: Callable[[], None] = lambda: None
         """Called by a link whose state or whose node's `disk_full` has changed."""
+        self.detach_thread: Callable[[], None] = lambda: None
+        """Called by a link before it changes anything that the commit thread may be using."""
         self._is_copy = is_copy
         self.fenced: StaleEpoch | None = None
         self.buffer = WalBuffer(start, buffer_bytes + SLACK_BYTES)
         """Read only; `push` adds to it."""
         self.batch_bytes = Sizes(8, 20)
         """A histogram of the WAL bytes per append."""
+        self.commit_latency = CommitLatency()
         self._buffer_bytes = buffer_bytes
         self._tracker = tracker
         self._log_start = Lsn(0)
@@ -111,6 +120,7 @@ class Outbox:
             raise self.fenced
         self.buffer.push(start, data)
         self.group_commit.arrived(self.buffer.end)
+        self.commit_latency.arrived(self.buffer.end, monotonic())
 
     def batch(self, at: Lsn) -> Batch:
         """The released WAL from `at` on, up to one append. An empty batch carries only the VDL."""
@@ -170,6 +180,57 @@ class Outbox:
 
     def _advance(self, before: Lsn, vdl: Lsn) -> None:
         if vdl > before:
-            self.buffer.release(vdl)
-            self._on_vdl(vdl)  # first: commits wait for it
+            self._publish(vdl)  # first: commits wait for it
             self.group_commit.durable(vdl)
+
+    def _publish(self, vdl: Lsn) -> None:
+        self.buffer.release(vdl)
+        self._on_vdl(vdl)
+        self.commit_latency.durable(vdl, monotonic())
+
+    # --- the commit thread ---------------------------------------------------------------------
+
+    @property
+    def is_steady(self) -> bool:
+        """Whether WAL is taken and sent as it comes."""
+        return self.fenced is None and self.roomy and not self.group_commit.is_throttled
+
+    @property
+    def write_quorum(self) -> int:
+        """The number of nodes that make WAL durable."""
+        return self._tracker.rule.write
+
+    @property
+    def scls(self) -> Mapping[NodeName, Lsn]:
+        """The SCLs that count for the VDL."""
+        return self._tracker.scls
+
+    def header(self) -> bytes:
+        """The serialized fields of an AppendRequest that do not depend on its WAL."""
+        return storage_pb2.AppendRequest(
+            volume=self.ref, pgmrpl=self.pgmrpl, reclaim_lsn=self._header.reclaim_lsn
+        ).SerializeToString()
+
+    def reserve(self) -> Lsn:
+        """Make room in the buffer, and return the LSN up to which the commit thread may fill it."""
+        room_bytes = self._buffer_bytes - self.buffer.pending_bytes
+        return self.buffer.reserve(min(room_bytes, _RESERVED_BYTES, self._buffer_bytes // 4))
+
+    def follow(self, end: Lsn, scls: Iterable[tuple[NodeName, Lsn]]) -> None:
+        """Record how far the commit thread has received WAL, and the nodes have acknowledged it."""
+        self.buffer.extend(end)
+        before = self.vdl
+        for node, scl in scls:
+            self._tracker.acked(node, scl)
+        if self.vdl > before:
+            self._publish(self.vdl)
+
+    def copy_from(self, state: ThreadState) -> None:
+        """Go on after the commit thread has stopped, and after a last `follow`."""
+        self.batch_bytes.add(state.batch_bytes.by_bit_length(), state.batch_bytes.sum)
+        latency = self.commit_latency
+        latency.took.add(state.commits_us.by_bit_length(), state.commits_us.sum)
+        for arrival in state.arrivals[: state.arrival_count]:
+            latency.arrived(arrival.end, arrival.at_ns / NANOSECONDS)
+        latency.durable(self.vdl, monotonic())
+        self.group_commit.copy_from(state.groups, self.buffer.end, self.vdl)

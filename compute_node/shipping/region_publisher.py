@@ -46,7 +46,8 @@ class RegionPublisher:
         contacts: Callable[[], Iterable[float]],
         on_xmin: Callable[[str, int], None] = lambda _region, _xmin: None,
     ) -> None:
-        """`contacts` is `Shipper.contacts`, from which the writer's lease follows.
+        """`contacts` is `Shipper.contacts`, from which the writer's lease follows. Calling it
+        also brings the VDL up to date.
 
         `on_xmin` gets each report of a secondary's xmin.
         """
@@ -148,18 +149,20 @@ class RegionPublisher:
             self._on_xmin(secondary.region, secondary.oldest_xmin)
 
     def _next_piece(self, cursor: Cursor) -> ReplicatePiece:
-        wal = self._wal
+        # First, so that the piece has all WAL that was durable by then.
+        wal, until_us = self._wal, self._sole_writer_until_us()
         piece = ReplicatePiece(wal=wal.next_piece(cursor) or cursor.keepalive())
         if wal.is_sent(cursor) and wal.has_every_record(cursor.durable_sent):
-            piece.complete_unix_us = self._sole_writer_until_us()
+            piece.complete_unix_us = until_us
         return piece
 
     def _sole_writer_until_us(self) -> int:
         """Now, or the end of the lease: a successor may have acknowledged commits since then."""
+        now_unix, now = time.time(), time.monotonic()
         until = held_until(SIX_WAY, self._contacts())
         if until is None:
             return 0
-        return round((time.time() - max(0.0, time.monotonic() - until)) * 1e6)
+        return round((now_unix - max(0.0, now - until)) * 1e6)
 
 
 async def _next_report(reports: AsyncIterator[ReplicateReport]) -> ReplicateReport | None:

@@ -7,6 +7,8 @@ Aurora's boxcar, paced by acknowledgements instead of a timer (see `group_commit
 The others keep the WAL that a node lacks, up to a limit. Past it the node is evicted and has to
 rebuild its copy. A node that is up but slow gets a chance first: from half the limit on, the WAL is
 throttled while that node catches up.
+
+In the steady state a C thread runs the same steps for a writer (`commit_thread`).
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ from boreal.observability.histogram import Durations, Sizes
 from boreal.quorum import SIX_WAY, DurabilityTracker, Lineage, RecoveryPlan, epoch_of, lease
 from boreal.rpc.generated import control_pb2
 from boreal.types import Lsn, NodeName, VolumeId
-from compute_node.shipping.commit_latency import CommitLatency
+from compute_node.shipping.commit_thread import CommitThread
 from compute_node.shipping.disk_fault import DiskFault, InjectedDiskFault
 from compute_node.shipping.eviction_limit import EvictionLimit
 from compute_node.shipping.group_commit import GroupCommit, GroupCounts
@@ -103,6 +105,9 @@ class Shipper:
         )
         self._timing = timing
         self._links: dict[NodeName, StorageLink] = {}
+        self.thread = CommitThread(self._outbox, self._links)
+        """A writer gives it its database server's connection, once commits may be released."""
+        self._outbox.detach_thread = self.thread.detach
         self._group: TaskGroup | None = None
         self._tasks: dict[NodeName, asyncio.Task[None]] = {}
         self._departed_bytes = 0
@@ -111,7 +116,6 @@ class Shipper:
         self._room = asyncio.Event()
         self._room.set()
         self._vdl_timer: asyncio.TimerHandle | None = None
-        self._durability = CommitLatency()
         self.set_members(members)
 
     @classmethod
@@ -143,6 +147,7 @@ class Shipper:
                     await self._fenced.wait()
                 finally:
                     self._group = None  # a group that is ending takes no new member's link
+                    self.thread.serve(None)
                 for task in (evicting, *self._tasks.values()):
                     task.cancel()
         finally:
@@ -157,14 +162,14 @@ class Shipper:
         If `full` becomes true, pause and await `room()`; more than 1 MiB further raises Internal.
         Raises StaleEpoch once fenced, and CorruptWal if an overlap differs.
         """
-        outbox = self._outbox
-        outbox.push(start, data)
-        self._durability.arrived(outbox.buffer.end, monotonic())
-        if outbox.full:
+        self.thread.detach()
+        self._outbox.push(start, data)
+        if self._outbox.full:
             self._room.clear()
 
     def inject(self, fault: DiskFault) -> None:
         """Apply a disk fault to one node's appends, replacing its previous one."""
+        self.thread.detach()
         for index, name in enumerate(sorted(self._links)):
             if index == fault.index:
                 self._links[name].injected_fault = InjectedDiskFault(fault)
@@ -176,22 +181,26 @@ class Shipper:
 
     def trim_buffer(self, kept_bytes: int) -> None:
         """Free the buffered WAL that every node has, except the last durable `kept_bytes`."""
+        self.thread.release_memory()
         if (held := self.held_everywhere) is not None:
             self._outbox.buffer.trim(Lsn(min(held, self.vdl - kept_bytes)))
 
     @property
     def end(self) -> Lsn:
         """The LSN of the next byte to push."""
+        self.thread.poll()
         return self._outbox.buffer.end
 
     @property
     def vdl(self) -> Lsn:
         """The WAL is durable on a write quorum up to here."""
+        self.thread.poll()
         return self._outbox.vdl
 
     @property
     def held_everywhere(self) -> Lsn | None:
         """Every node that is not evicted has the WAL up to here; None until all have reported."""
+        self.thread.poll()
         return self._tracker.held_everywhere
 
     @property
@@ -221,6 +230,7 @@ class Shipper:
         before = self._outbox.ref.membership_epoch
         if epoch_of(epochs) < before:
             return
+        self.thread.detach()
         for name in self._outbox.set_members(epochs):
             self._drop(name)
         for name, member in wanted.items():
@@ -261,6 +271,7 @@ class Shipper:
     @property
     def links(self) -> tuple[LinkReport, ...]:
         """Every link, by node name."""
+        self.thread.detach()
         evicted = self._tracker.evicted
         return tuple(
             link.report(evicted=name in evicted) for name, link in sorted(self._links.items())
@@ -274,33 +285,39 @@ class Shipper:
     @property
     def contacts(self) -> tuple[float, ...]:
         """For each node, the monotonic send time of its last acknowledged append, if any."""
+        self.thread.poll_contacts()
         heard = (link.contact_at for link in self._links.values())
         return tuple(at for at in heard if at is not None)
 
     @property
     def cut_off(self) -> bool:
         """Whether too few nodes answer for any commit to be acknowledged."""
+        self.thread.detach()
         heard = (link.heard_at for link in self._links.values())
         return lease.cut_off(SIX_WAY, (at for at in heard if at is not None), monotonic())
 
     @property
     def shipped_bytes(self) -> int:
         """WAL bytes sent, summed over all nodes."""
+        self.thread.detach()
         return self._departed_bytes + sum(link.shipped_bytes for link in self._links.values())
 
     @property
     def durability(self) -> Durations:
         """The commit latency histogram. Read only."""
-        return self._durability.took
+        self.thread.detach()
+        return self._outbox.commit_latency.took
 
     @property
     def groups(self) -> GroupCounts:
         """Sums over the groups of WAL that were sent. Read only."""
+        self.thread.detach()
         return self._outbox.group_commit.counts
 
     @property
     def batch_bytes(self) -> Sizes:
         """A histogram of the WAL bytes per append. Read only."""
+        self.thread.detach()
         return self._outbox.batch_bytes
 
     def _start(self, link: StorageLink) -> None:
@@ -338,6 +355,7 @@ class Shipper:
 
     def _evict(self, limit_bytes: int) -> None:
         """Decide which nodes are evicted, and whether the WAL is throttled."""
+        self.thread.detach()
         with_pages = [name for name, link in self._links.items() if link.address.has_pages]
         before = self._tracker.evicted
         evicted = self._tracker.evict(limit_bytes, with_pages)
@@ -356,6 +374,7 @@ class Shipper:
         self._outbox.group_commit.max_bytes_per_s = rate
 
     def _fence(self, node: NodeName, error: StaleEpoch) -> None:
+        self.thread.detach()
         if self._outbox.fenced is None:
             _log.error("fenced", node=node, why=error.message, **error.details)
             self._outbox.fenced = error
@@ -364,7 +383,7 @@ class Shipper:
 
     def _vdl_advanced(self, vdl: Lsn) -> None:
         self._on_vdl(vdl)
-        self._durability.durable(vdl, monotonic())
+        self.thread.vdl_advanced()
         if self._outbox.roomy:
             self._room.set()
         if self._vdl_timer is None:
@@ -381,9 +400,10 @@ class Shipper:
 
     def _send_vdl(self, end: Lsn) -> None:
         """Send the VDL in an empty append, unless new WAL has arrived that will carry it."""
-        self._vdl_timer = None
-        if end == self._outbox.buffer.end:
+        if end == self.end:
+            self.thread.detach()
             sent = [link.send_vdl() for link in self._links.values()]
             if all(sent):
+                self._vdl_timer = None
                 return
         self._send_vdl_later()

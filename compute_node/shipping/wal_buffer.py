@@ -5,6 +5,7 @@ from __future__ import annotations
 import mmap
 
 from boreal.errors import BelowLogStart, CorruptWal, Internal
+from boreal.system.shared_memory import mapped_address
 from boreal.types import Lsn, format_lsn
 
 
@@ -17,8 +18,10 @@ class WalBuffer:
     """
 
     def __init__(self, start: Lsn, capacity_bytes: int) -> None:
-        self._capacity_bytes = capacity_bytes
+        self.capacity_bytes = capacity_bytes
         self._ring = mmap.mmap(-1, capacity_bytes, mmap.MAP_PRIVATE)
+        self.address = mapped_address(self._ring)
+        """Of the ring, for the commit thread."""
         self._released = start
         self.start = start
         """The LSN of the oldest byte. Read only."""
@@ -34,13 +37,24 @@ class WalBuffer:
         """Allow the WAL below `lsn` to be dropped."""
         self._released = max(self._released, min(lsn, self.end))
 
+    def reserve(self, size_bytes: int) -> Lsn:
+        """Make room for up to that much WAL that another thread writes; return where it may end."""
+        self.start = max(
+            self.start, min(Lsn(self.end + size_bytes - self.capacity_bytes), self._released)
+        )
+        return Lsn(min(self.end + size_bytes, self.start + self.capacity_bytes))
+
+    def extend(self, end: Lsn) -> None:
+        """Include the WAL up to `end`, which another thread has written into the reserved room."""
+        self.end = end
+
     def trim(self, lsn: Lsn) -> None:
         """Drop the released WAL below `lsn`, and return its memory to the kernel."""
         self.start = max(self.start, min(lsn, self._released))
-        at = self.end % self._capacity_bytes
-        until = at + self._capacity_bytes - (self.end - self.start)
-        self._discard(at, min(until, self._capacity_bytes))
-        self._discard(0, until - self._capacity_bytes)
+        at = self.end % self.capacity_bytes
+        until = at + self.capacity_bytes - (self.end - self.start)
+        self._discard(at, min(until, self.capacity_bytes))
+        self._discard(0, until - self.capacity_bytes)
 
     def _discard(self, at: int, until: int) -> None:
         """Zero the whole memory pages within these offsets."""
@@ -62,20 +76,20 @@ class WalBuffer:
             self._compare(start, data)
             data = data[self.end - start :]
         size = len(data)
-        if self.pending_bytes + size > self._capacity_bytes:
+        if self.pending_bytes + size > self.capacity_bytes:
             raise Internal(
                 f"{size} bytes pushed onto {self.pending_bytes} without a quorum; "
-                f"{self._capacity_bytes} is the limit. Await room first"
+                f"{self.capacity_bytes} is the limit. Await room first"
             )
-        at = self.end % self._capacity_bytes
-        until_wrap = self._capacity_bytes - at
+        at = self.end % self.capacity_bytes
+        until_wrap = self.capacity_bytes - at
         if size <= until_wrap:
             self._ring[at : at + size] = data
         else:
             self._ring[at:] = data[:until_wrap]
             self._ring[: size - until_wrap] = data[until_wrap:]
         self.end = Lsn(self.end + size)
-        self.start = max(self.start, Lsn(self.end - self._capacity_bytes))
+        self.start = max(self.start, Lsn(self.end - self.capacity_bytes))
 
     def _compare(self, start: Lsn, data: bytes) -> None:
         first = max(start, self.start)
@@ -96,7 +110,7 @@ class WalBuffer:
             )
         if not start <= end <= self.end:
             raise Internal(f"the buffer ends at {format_lsn(self.end)}, not {format_lsn(end)}")
-        at, until = start % self._capacity_bytes, start % self._capacity_bytes + end - start
-        if until <= self._capacity_bytes:
+        at, until = start % self.capacity_bytes, start % self.capacity_bytes + end - start
+        if until <= self.capacity_bytes:
             return self._ring[at:until]
-        return self._ring[at:] + self._ring[: until - self._capacity_bytes]
+        return self._ring[at:] + self._ring[: until - self.capacity_bytes]

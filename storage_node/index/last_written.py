@@ -17,9 +17,9 @@ from typing import Final
 import google_crc32c
 
 from boreal.system import libraries
+from boreal.system.shared_memory import mapped_address
 from boreal.types import Lsn
 from storage_node.index.page_table import LISTED
-from storage_node.shared_state import mapped_address
 
 _EXTENT_BLOCKS: Final = 256
 """The keys of an extent differ only in their last byte."""

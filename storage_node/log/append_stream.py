@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import os
-import socket
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Final, cast
+from typing import Final
 
 from boreal.errors import BorealError
 from boreal.names import MAX_INSTANCES, MAX_QUOTA
+from boreal.rpc.channel import channel_of
 from boreal.rpc.edge import error_to_wire
 from boreal.rpc.frames import LENGTH, frame
 from boreal.rpc.generated import storage_pb2
@@ -36,14 +36,14 @@ _POLL_S: Final = 0.25
 
 def append_server(handler: AppendHandler) -> FramedServer:
     """Create the server of the append stream."""
-    return FramedServer(lambda server: _Connection(handler, server))
+    return FramedServer(lambda server: _Connection(handler, server), native_tls=True)
 
 
 class _Connection(FramedConnection[storage_pb2.AppendRequest]):
     """One writer's connection. Requests that arrive together share one fsync (group commit).
 
-    C takes over the common case (storage_node.log.append_thread). While it is attached to a Unix
-    socket, it owns the socket, and nothing is read or written here.
+    C takes over the common case (storage_node.log.append_thread). While it is attached, it owns the
+    connection, and nothing is read or written here.
     """
 
     def __init__(self, handler: AppendHandler, server: FramedServer) -> None:
@@ -78,12 +78,6 @@ class _Connection(FramedConnection[storage_pb2.AppendRequest]):
         self._handle(data)
 
     def _handle(self, data: bytes) -> None:
-        thread = self._thread
-        if self._attached is not None and thread is not None and not thread.owns_socket:
-            if response := thread.apply(data):
-                self.transport.write(response)
-                return
-            self._attached.detach_thread()
         if self._segment is not None and self._frames.between and not self._delayed:
             answer = self._handler.append_frame(self._segment, data)
             if answer is not None:
@@ -120,28 +114,24 @@ class _Connection(FramedConnection[storage_pb2.AppendRequest]):
 
     def _attach_thread(self, segment: Segment) -> None:
         self._fast_appends = 0
+        if (channel := channel_of(self.transport)) is None:
+            return
         if self._thread is None:
-            own = cast("socket.socket", self.transport.get_extra_info("socket"))
-            connection = own.fileno() if own.family == socket.AF_UNIX else None
-            self._thread = AppendThread(fast_append().library, connection, self._on_detach)
+            self._thread = AppendThread(fast_append().library, channel, self._on_detach)
             asyncio.get_running_loop().add_reader(
                 self._thread.wakeup, self._on_wakeup, self._thread
             )
-        if self.transport.is_closing() or self.transport.get_write_buffer_size():
-            return
-        if self._thread.owns_socket:
-            self.transport.pause_reading()
+        self.transport.pause_reading()
         if self._handler.attach_thread(segment, self._thread):
             self._attached = segment
-        elif self._thread.owns_socket:
+        else:
             self.transport.resume_reading()
 
     def _on_detach(self, data: bytes) -> None:
         """Resume reading only after the caller returns: it may be about to fence the writer."""
         self._attached = None
         self._handler.grown()
-        if self._thread is not None and self._thread.owns_socket:
-            asyncio.get_running_loop().call_soon(self._resume, data)
+        asyncio.get_running_loop().call_soon(self._resume, data)
 
     def _resume(self, data: bytes) -> None:
         if not self.transport.is_closing():

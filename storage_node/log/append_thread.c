@@ -2,10 +2,8 @@
  * The append thread: serves a writer's connection while only fast-path appends and keepalives
  * arrive, so that a commit does not wait for the Python interpreter.
  *
- * Python hands over the socket and the last WAL file, and can stop the thread between two appends.
- * On any other request the thread stops by itself and returns the unhandled bytes.
- *
- * A connection with TLS stays with Python, which passes each frame to `boreal_thread_apply`.
+ * Python hands over the connection and the last WAL file, and can stop the thread between two
+ * appends. On any other request the thread stops by itself and returns the unhandled bytes.
  */
 #define _GNU_SOURCE
 #include <errno.h>
@@ -17,6 +15,7 @@
 #include <unistd.h>
 
 #include "append_fast_path.h"
+#include "channel.h"
 
 enum {
 	BUFFER_BYTES = 1024 * 1024 + 4096, /* holds the largest frame */
@@ -30,7 +29,7 @@ struct thread_state
 	struct append_state append;
 	const uint8_t *volume;
 	uint64_t volume_bytes;
-	int64_t connection;
+	struct channel connection;
 	int64_t stop;							/* eventfd: Python asks the thread to stop */
 	int64_t wakeup;							/* eventfd: the thread wakes Python */
 	uint64_t watched;						/* Python is polling, so no wakeup is needed */
@@ -63,8 +62,8 @@ count(struct thread_state *thread)
 }
 
 /* Apply one frame, and return the length of `append.answer`. 0: Python must handle it. */
-EXPORT int
-boreal_thread_apply(struct thread_state *thread, const uint8_t *frame, size_t frame_bytes)
+static int
+apply(struct thread_state *thread, const uint8_t *frame, size_t frame_bytes)
 {
 	struct append_state before = thread->append;
 	int length =
@@ -96,16 +95,15 @@ boreal_thread_apply(struct thread_state *thread, const uint8_t *frame, size_t fr
 static bool
 answer(struct thread_state *thread, size_t frame_bytes)
 {
-	int length = boreal_thread_apply(thread, thread->received, frame_bytes);
+	int length = apply(thread, thread->received, frame_bytes);
 
 	if (length == 0)
 		return false;
 	thread->received_bytes -= frame_bytes;
 	memmove(thread->received, thread->received + frame_bytes, thread->received_bytes);
 	/* The writer has one append in flight and has read all responses, so this cannot block. */
-	if (send(thread->connection, thread->append.answer, length, MSG_NOSIGNAL | MSG_DONTWAIT) !=
-		length)
-		shutdown(thread->connection, SHUT_RDWR);
+	if (boreal_channel_write(&thread->connection, thread->append.answer, length) != length)
+		shutdown(thread->connection.socket, SHUT_RDWR);
 	return true;
 }
 
@@ -113,12 +111,13 @@ static void *
 serve(void *argument)
 {
 	struct thread_state *thread = argument;
-	struct pollfd events[] = {{.fd = thread->connection, .events = POLLIN},
+	struct pollfd events[] = {{.fd = thread->connection.socket, .events = POLLIN},
 							  {.fd = thread->stop, .events = POLLIN}};
+	ssize_t more = 1;
 
 	for (;;)
 	{
-		ssize_t more;
+		const bool has_pending = more > 0 && boreal_channel_has_pending(&thread->connection);
 
 		if (thread->received_bytes >= LENGTH_BYTES)
 		{
@@ -133,16 +132,15 @@ serve(void *argument)
 				continue;
 			}
 		}
-		if (poll(events, 2, -1) < 0 && errno != EINTR)
+		if (poll(events, 2, has_pending ? 0 : -1) < 0 && errno != EINTR)
 			break;
 		if (events[1].revents)
 			return NULL;
-		more = recv(thread->connection, thread->received + thread->received_bytes,
-					BUFFER_BYTES - thread->received_bytes, MSG_DONTWAIT);
-		if (more > 0)
-			thread->received_bytes += more;
-		else if (more == 0 || (errno != EAGAIN && errno != EINTR))
-			break; /* disconnected: Python will see that too */
+		more = boreal_channel_read(&thread->connection, thread->received + thread->received_bytes,
+								   BUFFER_BYTES - thread->received_bytes);
+		if (more == CHANNEL_ENDED)
+			break; /* Python will see that too */
+		thread->received_bytes += more;
 	}
 	__atomic_store_n(&thread->ended, 1, __ATOMIC_RELEASE);
 	wake_python(thread);

@@ -1,11 +1,8 @@
 """The append thread (append_thread.c): serves a writer's connection without the interpreter.
 
-While attached, it owns the socket and the last WAL file, and an append costs only its system calls.
-It is detached when a request is not the common case, and by `Segment` before any other change. It
-is an optimization only: Python can do everything that it does.
-
-It cannot take over a connection with TLS. There the event loop plays the thread's part: it passes
-each frame to the same C function, and the segment's bookkeeping still waits for the next poll.
+While attached, it owns the connection and the last WAL file, and an append costs only its system
+calls. It is detached when a request is not the common case, and by `Segment` before any other
+change. It is an optimization only: Python can do everything that it does.
 """
 
 from __future__ import annotations
@@ -17,6 +14,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from boreal.quorum import SegmentState
+from boreal.rpc.channel import Channel
 from boreal.types import Lsn
 from storage_node.log.segment_file import Progress, SegmentFile
 from storage_node.shared_state import SharedState
@@ -56,7 +54,7 @@ class _ThreadState(ctypes.Structure):
         ("append", _AppendState),
         ("volume", ctypes.c_char_p),
         ("volume_bytes", ctypes.c_uint64),
-        ("connection", ctypes.c_int64),
+        ("connection", Channel),
         ("stop", ctypes.c_int64),
         ("wakeup", ctypes.c_int64),
         ("watched", ctypes.c_uint64),
@@ -89,14 +87,9 @@ class AppendThread:
     """The append thread of one connection; can be attached repeatedly. Event loop thread only."""
 
     def __init__(
-        self, library: ctypes.CDLL, connection: int | None, on_detach: Callable[[bytes], None]
+        self, library: ctypes.CDLL, connection: Channel, on_detach: Callable[[bytes], None]
     ) -> None:
-        """`on_detach` receives the bytes that the thread read but did not handle; it must not
-        block. Without a `connection` no thread is started, and the caller uses `apply`.
-        """
-        self.owns_socket = connection is not None
-        self._apply = library.boreal_thread_apply
-        self._apply.argtypes = (ctypes.c_void_p, ctypes.c_char_p, ctypes.c_size_t)
+        """`on_detach` receives the bytes that the thread read but did not handle."""
         self._start, self._stop = library.boreal_thread_start, library.boreal_thread_stop
         self._start.restype = ctypes.c_bool
         self._release = library.boreal_thread_release
@@ -106,13 +99,7 @@ class AppendThread:
         self.wakeup = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         """An eventfd that is readable when the thread needs to be polled."""
         self._stop_event = os.eventfd(0, os.EFD_CLOEXEC)
-        self._state = _ThreadState(
-            connection=-1 if connection is None else connection,
-            stop=self._stop_event,
-            wakeup=self.wakeup,
-        )
-        self._address = ctypes.addressof(self._state)
-        self._answer = memoryview(self._state.append.answer)
+        self._state = _ThreadState(connection=connection, stop=self._stop_event, wakeup=self.wakeup)
         self._seen = (0, 0)
         self._syncs = (0,) * _BUCKETS
         self._sync_us = 0
@@ -134,22 +121,14 @@ class AppendThread:
         append.epoch, append.membership_epoch = segment.promised, segment.membership_epoch
         append.vdl, append.max_lag = segment.vdl, max_lag_bytes
         append.filled, append.written, append.zeroed, append.crc = progress
-        return not self.owns_socket or bool(self._start(ctypes.byref(state)))
-
-    def apply(self, frame: bytes) -> bytes:
-        """Durably apply a frame while attached without a socket; return the framed response.
-
-        Empty if the frame is not the common case or the disk failed. Nothing is acknowledged then.
-        """
-        return self._answer[: self._apply(self._address, frame, len(frame))].tobytes()
+        return bool(self._start(ctypes.byref(state)))
 
     def detach(self) -> tuple[Progress, bytes]:
         """Stop the thread; return the file's progress and the unhandled bytes."""
-        state, append, received = self._state, self._state.append, b""
-        if self.owns_socket:
-            self._stop(ctypes.byref(state))
-            received = ctypes.string_at(state.received, state.received_bytes)
-            self._release(ctypes.byref(state))
+        state, append = self._state, self._state.append
+        self._stop(ctypes.byref(state))
+        received = ctypes.string_at(state.received, state.received_bytes)
+        self._release(ctypes.byref(state))
         return Progress(append.filled, append.written, append.zeroed, append.crc), received
 
     def new_stats(self) -> AppendStats | None:

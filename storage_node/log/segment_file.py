@@ -30,10 +30,9 @@ from typing import NamedTuple, Self
 from google_crc32c import extend, value
 
 from boreal.errors import CorruptData
-from boreal.system.shared_memory import words_of
+from boreal.system.shared_memory import mapped_address, words_of
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn, wal_file_name
 from storage_node.disk import sync_directory, write_all
-from storage_node.shared_state import mapped_address
 
 SEGMENT_PAGES = WAL_SEGMENT_BYTES // PAGE_BYTES
 ZEROS_AHEAD_BYTES = 128 * 1024

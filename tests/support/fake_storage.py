@@ -18,6 +18,7 @@ from typing import Any
 from boreal.engines.page_digest import digest_pages
 from boreal.errors import BorealError, CorruptData, DiskFull, NoBundle, UnknownCall
 from boreal.quorum import Lineage, SegmentState
+from boreal.rpc import framed_streams
 from boreal.rpc.edge import (
     error_to_wire,
     fork_from_wire,
@@ -81,7 +82,8 @@ class FakeStorageNode(
         self.has_space = True
         self._running = AsyncExitStack()
 
-    async def start(self):
+    async def start(self, *, tls=False):
+        """With `tls` it takes appends as a real node does; else by plain TCP."""
         server = make_server()
         storage_pb2_grpc.add_StorageLogServicer_to_server(self, server)
         storage_pb2_grpc.add_StoragePagesServicer_to_server(self, server)
@@ -91,10 +93,13 @@ class FakeStorageNode(
         self._running.push_async_callback(server.stop, None)
         await self.page_server.start()
         self._running.push_async_callback(self.page_server.stop)
-        frames = await asyncio.get_running_loop().create_server(
-            lambda: _AppendStream(self), "127.0.0.1", self.frames_port
-        )
-        self.frames_port = frames.sockets[0].getsockname()[1]
+        address = lambda: _AppendStream(self), "127.0.0.1", self.frames_port
+        if tls:
+            frames = await framed_streams.listen(*address, native_tls=True)
+            self.frames_port = frames.port
+        else:
+            frames = await asyncio.get_running_loop().create_server(*address)
+            self.frames_port = frames.sockets[0].getsockname()[1]
         self._running.callback(frames.close)
 
     async def kill(self):

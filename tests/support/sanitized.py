@@ -1,4 +1,4 @@
-"""Runs a test function against a C library built with AddressSanitizer and UBSan."""
+"""Runs a test function against a C library built with sanitizers."""
 
 from __future__ import annotations
 
@@ -13,23 +13,25 @@ from tests.support.compiler import compiler
 _ROOT = Path(__file__).parents[2]
 _WAL_SCANNER = _ROOT / "boreal/engines/postgres/native"
 _MYSQL = _ROOT / "boreal/engines/mysql"
+_CHANNEL = _ROOT / "boreal/rpc/native"
 _SOURCES = {  # as in CMakeLists.txt
-    "boreal_native": (_WAL_SCANNER,),
+    "boreal_native": (_WAL_SCANNER, _CHANNEL),
     "boreal_redo": (_ROOT / "boreal/engines/postgres/redo/native", _WAL_SCANNER),
-    "boreal_append": (_ROOT / "storage_node/log", _WAL_SCANNER),
+    "boreal_append": (_ROOT / "storage_node/log", _WAL_SCANNER, _CHANNEL),
+    "boreal_commit": (_ROOT / "compute_node/shipping", _CHANNEL),
     "boreal_innodb": (_MYSQL / "native", _MYSQL / "innodb", _WAL_SCANNER),
 }
-_RUNTIMES = ("libasan.so", "libubsan.so")
+_RUNTIMES = {"address,undefined": ("libasan.so", "libubsan.so"), "thread": ("libtsan.so",)}
 _WITHIN_S = 1800
 
 
-def run_sanitized(name: str, call: str) -> None:
+def run_sanitized(name: str, call: str, sanitizers: str = "address,undefined") -> None:
     """`call` is Python that uses `library`, a ctypes.CDLL; it fails at the first bad access."""
     folders = _SOURCES[name]
     with tempfile.TemporaryDirectory(prefix="boreal-sanitized-") as directory:
         built = Path(directory) / "library.so"
         include = [f"-I{folder}" for folder in folders]
-        flags = ("-g", "-O1", "-fsanitize=address,undefined", "-shared", "-fPIC", *include)
+        flags = ("-g", "-O1", f"-fsanitize={sanitizers}", "-shared", "-fPIC", *include)
         sources = [file for folder in folders for file in folder.rglob("*.c")]
         subprocess.run([*compiler(), *flags, "-o", str(built), *sources], check=True)
         subprocess.run(
@@ -38,11 +40,13 @@ def run_sanitized(name: str, call: str) -> None:
             timeout=_WITHIN_S,
             env={
                 **os.environ,
-                "LD_PRELOAD": " ".join(map(_runtime, _RUNTIMES)),
+                "LD_PRELOAD": " ".join(map(_runtime, _RUNTIMES[sanitizers])),
                 # Stack traces and a large quarantine for Python's allocations are slow.
                 "ASAN_OPTIONS": "detect_leaks=0:malloc_context_size=0:quarantine_size_mb=4",
                 "PYTHONMALLOC": "malloc",  # else small objects have no red zones
                 "UBSAN_OPTIONS": "halt_on_error=1",
+                # It does not see how other libraries, such as gRPC, synchronize their threads.
+                "TSAN_OPTIONS": "halt_on_error=1:ignore_noninstrumented_modules=1",
             },
         )
 

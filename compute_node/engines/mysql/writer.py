@@ -17,6 +17,7 @@ from boreal.engines.mysql.volume_state import Replayer, VolumeState
 from boreal.engines.postgres.wal.boundaries import RecordEnds
 from boreal.errors import Internal, ProcessFailed, StaleEpoch
 from boreal.quorum import RecoveryPlan
+from boreal.rpc.channel import channel_of
 from boreal.rpc.frames import MAX_APPEND_BYTES
 from boreal.types import Lsn
 from compute_node.cluster_view import ClusterView
@@ -27,6 +28,7 @@ from compute_node.engines.mysql.disk_full import MysqlSteps
 from compute_node.engines.mysql.replication.binlog_purge import BinlogPurger
 from compute_node.engines.mysql.replication.publisher import Publisher
 from compute_node.shipping.bundle_scheduler import BundleScheduler
+from compute_node.shipping.commit_thread import SourceSocket
 from compute_node.shipping.disk_full import DiskFullHandler
 from compute_node.shipping.durable_wal import DurableWal
 from compute_node.shipping.gc_horizons import GcHorizons
@@ -52,9 +54,9 @@ class Writer:
         self._context = context
         self._connection: _WalConnection | None = None
         self._replayer = Replayer(durable.state)
-        self._replayed = plan.end
+        self._vdl = plan.end
         self._unreplayed = bytearray()
-        """The WAL from `_replayed` on. Only what is durable may go into a bundle."""
+        """The WAL up to `_vdl` that the replayer has not had. A bundle takes only durable WAL."""
         self.publisher = Publisher(context.storage.volume, context.config, plan.end)
         self.shipper = Shipper.of_writer(context.storage, plan, self._on_vdl)
         self.regions = RegionPublisher(
@@ -126,7 +128,6 @@ class Writer:
         return self._connection
 
     def _push(self, data: bytes) -> None:
-        self._unreplayed += data
         for at in range(0, len(data), MAX_APPEND_BYTES):
             self.shipper.push(self.shipper.end, data[at : at + MAX_APPEND_BYTES])
 
@@ -140,6 +141,8 @@ class Writer:
     def _on_vdl(self, vdl: Lsn) -> None:
         if self._connection is not None:
             self._connection.acknowledge(vdl)
+        self._unreplayed += self.shipper.buffer.read(self._vdl, vdl)
+        self._vdl = vdl
         self.publisher.durable(vdl)
         self.regions.durable(vdl)
 
@@ -149,10 +152,10 @@ class Writer:
         return self._replayer.state
 
     def _replay(self) -> None:
-        if (durable_bytes := self.shipper.vdl - self._replayed) > 0:
-            self._replayer.feed(bytes(self._unreplayed[:durable_bytes]))
-            del self._unreplayed[:durable_bytes]
-            self._replayed = Lsn(self._replayed + durable_bytes)
+        self.shipper.thread.poll()
+        if self._unreplayed:
+            self._replayer.feed(bytes(self._unreplayed))
+            self._unreplayed.clear()
 
     async def _collect_bundle(self) -> Bundle:
         return Bundle(self.durable_state())
@@ -164,6 +167,7 @@ class Writer:
         disk_full = DiskFullHandler(
             self._context.storage, self.shipper, self.bundles, server.lease, steps
         )
+        self.shipper.thread.serve(self._connection)
         async with TaskGroup() as group:
             group.create_task(disk_full.run(), name="full disk")
             group.create_task(self.publisher.run(server.mysqld), name="publisher")
@@ -189,6 +193,7 @@ class _WalConnection(asyncio.Protocol):
         self._writer = writer
         self._transport: asyncio.Transport | None = None
         self._resuming: asyncio.Task[None] | None = None
+        self._is_handed_over = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
@@ -206,10 +211,30 @@ class _WalConnection(asyncio.Protocol):
             transport.resume_reading()
 
     def acknowledge(self, vdl: Lsn) -> None:
+        transport = self._transport
+        if transport is not None and not (transport.is_closing() or self._is_handed_over):
+            transport.write(_VDL.pack(vdl))
+
+    def hand_over(self) -> SourceSocket | None:
+        """See `WalSource.hand_over`. Commits that also wait for a region stay with Python."""
+        transport = self._transport
+        if transport is None or not transport.is_reading() or self._writer.regions.gate.has_limit:
+            return None
+        if (channel := channel_of(transport)) is None:
+            return None
+        transport.pause_reading()
+        self._is_handed_over = True
+        return SourceSocket(descriptor=channel.socket, is_walsender=False)
+
+    def take_back(self, end: Lsn, unhandled: bytes) -> None:  # noqa: ARG002 - WAL has no framing here
+        """See `WalSource.take_back`."""
+        self._is_handed_over = False
+        self.acknowledge(self._writer.shipper.vdl)
         if self._transport is not None and not self._transport.is_closing():
-            self._transport.write(_VDL.pack(vdl))
+            self._transport.resume_reading()
 
     def close(self) -> None:
+        self._writer.shipper.thread.serve(None)
         if self._resuming is not None:
             self._resuming.cancel()
         if self._transport is not None:

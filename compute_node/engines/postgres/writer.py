@@ -30,6 +30,7 @@ from compute_node.engines.postgres.server.slots import Slots
 from compute_node.incarnation import IncarnationState
 from compute_node.lease import Lease
 from compute_node.shipping.bundle_scheduler import BundleScheduler
+from compute_node.shipping.commit_thread import UNLIMITED, SourceSocket
 from compute_node.shipping.disk_full import DiskFullHandler, ServerSteps
 from compute_node.shipping.durable_wal import DurableWal
 from compute_node.shipping.gc_horizons import GcHorizons
@@ -208,6 +209,22 @@ class Writer:
         lease.renew(self.shipper.contacts)
         self._acknowledge(self.shipper.vdl)
         self._serving.set()
+        self._forward_reader_feedback()
+        self.shipper.thread.serve(self)
+
+    def hand_over(self) -> SourceSocket | None:
+        """See `WalSource.hand_over`. Commits that also wait for replicas stay with Python."""
+        lease = self._context.lease
+        if lease.commit_awaits_readers() or self.regions.gate.has_limit:
+            return None
+        if (descriptor := self._stream.hand_over()) is None:
+            return None
+        return SourceSocket(descriptor=descriptor, is_walsender=True, durable=lease.durable_word)
+
+    def take_back(self, end: Lsn, unhandled: bytes) -> None:
+        """See `WalSource.take_back`."""
+        self._context.lease.durable(self.shipper.vdl)
+        self._stream.take_back(end, unhandled)
 
     async def _collect_bundle(self) -> bundle.Bundle:
         if not Space.of(self._context.config.pgdata).takes_wal:  # PostgreSQL would PANIC
@@ -219,7 +236,8 @@ class Writer:
             raise NotNow(f"PostgreSQL could not take a bundle: {error}") from error
 
     def _on_vdl(self, vdl: Lsn) -> None:
-        self._context.lease.durable(vdl)
+        if not self._stream.is_handed_over:  # else the commit thread may have written a later one
+            self._context.lease.durable(vdl)
         if self._serving.is_set():
             self._acknowledge(vdl)
         self.publisher.durable(vdl)
@@ -235,6 +253,9 @@ class Writer:
     def _forward_reader_feedback(self) -> None:
         """Pass the readers' progress to PostgreSQL: remote_apply and hot standby feedback."""
         if self._serving.is_set():
+            self.shipper.thread.set_applied(self.publisher.applied(UNLIMITED))
+            if self._context.lease.commit_awaits_readers():
+                self.shipper.thread.detach()
             self._stream.send_applied(self.publisher.applied(self.shipper.vdl))
             self._stream.send_feedback(self.publisher.oldest_xmin())
 

@@ -30,9 +30,9 @@ from compute_node.shipping.group_commit import GroupCommit
 from compute_node.shipping.link import LinkState, LinkTiming
 from compute_node.shipping.shipper import Shipper
 from compute_node.storage.volume_client import VolumeClient
+from tests.support.compute_node.shipping import MIB, START, Shipping
 from tests.support.fake_storage import FakeStorageNode, running
 from tests.support.waiting import TIMEOUT_S, until_async
-from tests.unit.compute_node.test_shipper import MIB, START, Shipping
 
 TIMING = LinkTiming(contact_interval_s=0.02, eviction_grace_s=0.0, poll_interval_s=0.02)
 

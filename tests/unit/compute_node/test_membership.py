@@ -24,10 +24,10 @@ from compute_node.storage.client import Deadlines
 from compute_node.storage.page_import import PageRun
 from compute_node.storage.recovery import recover
 from compute_node.storage.volume_client import DEFAULT_LIMITS, VolumeClient
+from tests.support.compute_node.shipping import shipping_to_six, streaming
 from tests.support.fake_storage import LOG_START, FakeStorageNode, running
 from tests.support.waiting import TIMEOUT_S, until_async
 from tests.unit.compute_node import test_recovery
-from tests.unit.compute_node.test_shipper import shipping_to_six, streaming
 
 PATIENT = Deadlines(call_s=2 * TIMEOUT_S)
 

@@ -1,7 +1,7 @@
 """Goal: the append thread writes the same WAL as Python would, whenever it is detached.
 
 Method: two segments get the same requests. One is behind a real append stream, on a Unix socket
-or on TCP, and is fenced, trimmed and polled meanwhile.
+or on TCP with TLS, and is fenced, trimmed and polled meanwhile.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import asyncio
 import random
 import time
 from collections.abc import AsyncIterator
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager, nullcontext
 from pathlib import Path
 
 import pytest
@@ -30,6 +30,7 @@ from tests.integration.storage_node.test_append_fast_path import (
     some_request,
 )
 from tests.support.storage_node.segment_kit import reopened
+from tests.support.tls import framed_streams_with_tls
 from tests.support.waiting import TIMEOUT_S, until_async
 
 HOST = "127.0.0.1"
@@ -75,16 +76,14 @@ class Writer(asyncio.Protocol):
 async def writer_of(copy: Copy, *, tcp: bool = False) -> AsyncIterator[Writer]:
     """A writer at the stream of a copy."""
     server = append_server(copy.handler)
-    port = await server.start(HOST, 0)
-    if tcp:
-        _, writer = await asyncio.get_running_loop().create_connection(Writer, HOST, port)
-    else:
+    with framed_streams_with_tls() if tcp else nullcontext():
+        port = await server.start(HOST, 0)
         writer = await framed_streams.connect(Writer, HOST, port)
     try:
         yield writer
     finally:
         assert writer.transport is not None
-        writer.transport.close()
+        writer.transport.abort()
         await server.stop()
 
 
@@ -196,9 +195,10 @@ async def test_the_thread_refuses_an_older_membership_epoch(
         assert before.membership_epoch == 5
 
 
-async def test_a_writer_that_goes_is_noticed(tmp_path: Path) -> None:
+@pytest.mark.parametrize("tcp", [False, True])
+async def test_a_writer_that_goes_is_noticed(tmp_path: Path, tcp: bool) -> None:
     copy = Copy(tmp_path / "fast", START)
-    async with writer_of(copy) as writer:
+    async with writer_of(copy, tcp=tcp) as writer:
         await until_attached(copy, writer)
         assert writer.transport is not None
         writer.transport.abort()

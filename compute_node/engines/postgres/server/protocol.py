@@ -108,6 +108,11 @@ class MessageReader:
     def __init__(self) -> None:
         self._rest = b""
 
+    @property
+    def between(self) -> bool:
+        """Whether the stream is at a message boundary."""
+        return not self._rest
+
     def feed(self, data: bytes) -> Iterator[tuple[int, memoryview]]:
         """Yield (type, body) of each message completed by `data`; consume it all.
 

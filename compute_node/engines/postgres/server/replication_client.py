@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import cast
 
 from boreal.errors import BorealError, EngineError, Internal, MalformedRequest, Unreachable
+from boreal.rpc.channel import channel_of
 from boreal.types import Lsn, Timeline, format_lsn, parse_lsn
 from compute_node.engines.postgres.server import protocol
 from compute_node.engines.postgres.server.admin_session import OPTIONS
@@ -135,6 +136,19 @@ class WalStream:
         """Undo `pause_reading`."""
         self._connection.resume_reading()
 
+    @property
+    def is_handed_over(self) -> bool:
+        """Whether the commit thread reads the WAL and sends the status updates."""
+        return self._connection.is_handed_over
+
+    def hand_over(self) -> int | None:
+        """Leave the WAL to the commit thread, and return the socket. None: not possible now."""
+        return self._connection.hand_over()
+
+    def take_back(self, end: Lsn, unhandled: bytes) -> None:
+        """Go on after the commit thread, which has taken the WAL up to `end`."""
+        self._connection.take_back(end, unhandled)
+
     async def close(self) -> None:
         """End the connection. Idempotent."""
         await self._connection.close()
@@ -161,6 +175,7 @@ class _Connection(asyncio.Protocol):
         self._ended: BorealError | None = None
         self._on_wal: WalCallback | None = None
         self._copying = False
+        self.is_handed_over = False
         self._position = Lsn(0)
         self._durable = self._applied = Lsn(0)
         self._oldest_xmin = self._told_xmin = 0
@@ -296,7 +311,7 @@ class _Connection(asyncio.Protocol):
     def send_status(self, durable: Lsn, applied: Lsn) -> None:
         """Remember both, and report them if a copy is on."""
         self._durable, self._applied = durable, applied
-        if self._copying:
+        if self._copying and not self.is_handed_over:
             now_us = protocol.postgres_time_us(time.time())
             self._transport.write(protocol.standby_status(durable, applied, now_us))
 
@@ -335,6 +350,25 @@ class _Connection(asyncio.Protocol):
         """Resume reading from the socket."""
         if not self._transport.is_closing():
             self._transport.resume_reading()
+
+    def hand_over(self) -> int | None:
+        """See `WalStream.hand_over`. Feedback is still sent: a small message is written whole."""
+        is_steady = self._copying and self._on_wal is not None and self._reader.between
+        if not is_steady or not self._transport.is_reading():
+            return None
+        if (channel := channel_of(self._transport)) is None:
+            return None
+        self._transport.pause_reading()
+        self.is_handed_over = True
+        return int(channel.socket)
+
+    def take_back(self, end: Lsn, unhandled: bytes) -> None:
+        """See `WalStream.take_back`."""
+        self.is_handed_over, self._position = False, end
+        if not self._transport.is_closing():
+            self.send_status(self._durable, self._applied)
+            self.resume_reading()
+            self.data_received(unhandled)
 
     # --- closing ---
 

@@ -10,15 +10,13 @@ Start reading at `boreal_shim.c`.
 
 from __future__ import annotations
 
-import ctypes
 import os
-from contextlib import suppress
 from dataclasses import dataclass
-from functools import cache
 from pathlib import Path
 
 from boreal.engines.majors import DEFAULT, Major
 from boreal.errors import BadUsage
+from boreal.rpc.openssl import LIBRARY_NAMES, library_name
 from boreal.system import libraries
 
 SOCKET_VARIABLE = "BOREAL_PAGE_SOCKET"
@@ -35,9 +33,6 @@ TLS_KEY_VARIABLE = "BOREAL_TLS_KEY"
 """These enable TLS for clients: OpenSSL's libssl, and two PEM files."""
 TLS_AUTHORITY_VARIABLE = "BOREAL_TLS_AUTHORITY"
 """The CA certificate. With the library, it enables direct TCP connections to storage nodes."""
-
-_OPENSSL = ("libssl.so.3", "libssl.so.1.1")
-"""The newest first."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -85,15 +80,12 @@ def environment(
     }
 
 
-@cache
 def openssl() -> str:
     """The name of the system's libssl; BadUsage where there is none."""
-    for name in _OPENSSL:
-        with suppress(OSError):  # not this one
-            ctypes.CDLL(name)
-            return name
+    if (name := library_name()) is not None:
+        return name
     raise BadUsage(
-        f"TLS for clients needs OpenSSL, and neither {' nor '.join(_OPENSSL)} can be loaded. "
+        f"TLS for clients needs OpenSSL, and neither {' nor '.join(LIBRARY_NAMES)} can be loaded. "
         "Install it (`apt-get install libssl3`), or run with --insecure"
     )
 

@@ -1,0 +1,91 @@
+"""The writer's end of the framed append stream to one storage node."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from functools import lru_cache
+from typing import cast
+
+from google.protobuf.message import DecodeError
+
+from boreal.errors import BorealError, MalformedRequest, Unreachable
+from boreal.rpc import edge
+from boreal.rpc.channel import Channel, channel_of
+from boreal.rpc.frames import FrameReader
+from boreal.rpc.generated import storage_pb2
+from boreal.types import NodeName
+
+
+@lru_cache(maxsize=8)
+def parse_ack(body: bytes) -> tuple[int, bool]:
+    """An AppendResponse's SCL and `disk_full`, or raise its error. Cached: nodes answer alike."""
+    response = storage_pb2.AppendResponse.FromString(body)
+    if not response.HasField("ack"):
+        raise edge.error_from_wire(response.error)
+    return response.ack.scl, response.ack.disk_full
+
+
+class AppendStream(asyncio.Protocol):
+    """One connection. `ended` resolves to the error that ended it."""
+
+    def __init__(
+        self, peer: NodeName, on_response: Callable[[bytes], None], detach: Callable[[], None]
+    ) -> None:
+        """`detach` takes the connection back from the commit thread, if that has it."""
+        self._peer = peer
+        self._on_response = on_response
+        self._detach = detach
+        self._frames = FrameReader("Append")
+        self._transport: asyncio.Transport | None = None
+        self.ended: asyncio.Future[BorealError] = asyncio.get_running_loop().create_future()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Keep the transport."""
+        self._transport = cast("asyncio.Transport", transport)
+
+    def data_received(self, data: bytes) -> None:
+        """Pass on each response. An error that it raises ends the connection."""
+        try:
+            for body in self._frames.feed(data):
+                self._on_response(body)
+        except DecodeError:
+            self.end(MalformedRequest(f"{self._peer} sent what is not an AppendResponse"))
+        except BorealError as error:
+            self.end(error)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Resolve `ended`."""
+        self.end(Unreachable(f"{self._peer} closed the connection" + (f": {exc}" if exc else "")))
+
+    def write(self, data: bytes) -> None:
+        """Send a frame. At most one append is in flight, so the write buffer stays small."""
+        self._detach()
+        if self._transport is not None and not self.ended.done():
+            self._transport.write(data)
+
+    def end(self, error: BorealError) -> None:
+        """Abort the connection; the first error wins."""
+        self._detach()
+        if not self.ended.done():
+            self.ended.set_result(error)
+        if self._transport is not None:
+            self._transport.abort()
+
+    @property
+    def channel(self) -> Channel | None:
+        """The connection for the commit thread; None if a frame is partly sent or received."""
+        if self._transport is None or not self._frames.between:
+            return None
+        channel = channel_of(self._transport)
+        return None if channel is None or channel.has_pending else channel
+
+    def pause_reading(self) -> None:
+        """Leave the responses to the commit thread."""
+        if self._transport is not None:
+            self._transport.pause_reading()
+
+    def resume_reading(self) -> None:
+        """Undo `pause_reading`."""
+        if self._transport is not None and not self._transport.is_closing():
+            self._transport.resume_reading()

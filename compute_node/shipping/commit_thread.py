@@ -1,0 +1,238 @@
+"""The commit thread (commit_thread.c): ships WAL and releases commits without the interpreter.
+
+While attached, it owns the database server's connection, the connections of the streaming links and
+the end of the WAL buffer. Python follows its progress with `poll`, and detaches it before any other
+change. That happens at least twice a second, for the links' timeouts and keepalives.
+
+It is an optimization only: Python can do everything that it does, and makes every decision about
+epochs, members, eviction and the lease.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ctypes
+import mmap
+import os
+from collections.abc import Mapping
+from contextlib import ExitStack
+from ctypes import c_uint64, c_void_p
+from dataclasses import dataclass
+from typing import Final, Protocol
+
+from boreal.observability import logs
+from boreal.system import libraries
+from boreal.system.shared_memory import mapped_address
+from boreal.types import Lsn, NodeName
+from compute_node.shipping.commit_thread_state import (
+    FRAME_BYTES,
+    MAX_LINKS,
+    NANOSECONDS,
+    RECEIVED_BYTES,
+    Progress,
+    ThreadState,
+)
+from compute_node.shipping.link import LinkState, StorageLink
+from compute_node.shipping.outbox import Outbox
+
+UNLIMITED: Final = Lsn(2**64 - 1)
+_ATTACH_AFTER: Final = 2
+"""Python handles this many groups first, so that a recurring event does not cost a thread each."""
+
+_log = logs.Log()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SourceSocket:
+    """A database server's Unix socket, on which WAL arrives and the VDL is sent back."""
+
+    descriptor: int
+    is_walsender: bool
+    """True: PostgreSQL's replication protocol. False: bare WAL, and each VDL as 8 bytes."""
+    durable: c_uint64 | None = None
+    """A word that must have each VDL before the server does."""
+
+
+class WalSource(Protocol):
+    """A writer's connection to its database server."""
+
+    def hand_over(self) -> SourceSocket | None:
+        """Stop reading and acknowledging, at a message boundary. None: not now."""
+
+    def take_back(self, end: Lsn, unhandled: bytes) -> None:
+        """Go on after the WAL up to `end`: acknowledge the VDL, then handle these bytes."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Attachment:
+    """One run of the thread."""
+
+    state: ThreadState
+    source: WalSource
+    names: tuple[NodeName, ...]
+    """Of `state.links`."""
+    descriptors: ExitStack
+
+
+class CommitThread:
+    """The commit thread of one shipper; it is attached repeatedly. Event loop thread only.
+
+    Invariant: after `poll`, the outbox's VDL covers every commit that the thread has released.
+    """
+
+    def __init__(self, outbox: Outbox, links: Mapping[NodeName, StorageLink]) -> None:
+        """`links` is the shipper's own mapping, which changes only while this is detached."""
+        self._outbox = outbox
+        self._links = links
+        self._source: WalSource | None = None
+        self._attachment: _Attachment | None = None
+        self._groups_in_python = 0
+        self._applied = UNLIMITED
+        self._limit = Lsn(0)
+        self._progress = Progress()
+        self._buffers = mmap.mmap(-1, RECEIVED_BYTES + MAX_LINKS * FRAME_BYTES, mmap.MAP_PRIVATE)
+        self._library = library = libraries.load("boreal_commit")
+        library.boreal_commit_start.restype = ctypes.c_bool
+        # These two keep the GIL: getting it back could take far longer than the call.
+        self._poll = ctypes.PYFUNCTYPE(None, c_void_p, c_void_p)(("boreal_commit_poll", library))
+        self._store = ctypes.PYFUNCTYPE(None, c_void_p, c_uint64, c_uint64)(
+            ("boreal_commit_store", library)
+        )
+
+    @property
+    def is_attached(self) -> bool:
+        """Whether the thread has the connections."""
+        return self._attachment is not None
+
+    def serve(self, source: WalSource | None) -> None:
+        """Take the WAL from `source` from now on, whenever that is possible. None: stop."""
+        self.detach()
+        self._source = source
+
+    def set_applied(self, lsn: Lsn) -> None:
+        """Report no WAL past `lsn` as applied by the readers, from the next VDL on."""
+        self._applied = lsn
+        if self._attachment is not None:
+            self._store(ctypes.byref(self._attachment.state), self._limit, lsn)
+
+    def release_memory(self) -> None:
+        """Return the buffers that a bulk load has filled to the kernel."""
+        self.detach()
+        self._buffers.madvise(mmap.MADV_DONTNEED)
+
+    # --- attaching -----------------------------------------------------------------------------
+
+    def vdl_advanced(self) -> None:
+        """Attach the thread soon, if Python has handled enough groups in a row."""
+        if self._attachment is None and self._source is not None:
+            self._groups_in_python += 1
+            if self._groups_in_python >= _ATTACH_AFTER:
+                asyncio.get_running_loop().call_soon(self._attach)
+
+    def _attach(self) -> None:
+        streaming = [link for link in self._links.values() if link.state is LinkState.STREAMING]
+        if (
+            self._attachment is not None
+            or (source := self._source) is None
+            or not self._outbox.is_steady
+            or len(streaming) < self._outbox.write_quorum
+            or not all(link.is_steady for link in streaming)
+            or (socket := source.hand_over()) is None
+        ):
+            return
+        self._groups_in_python = 0
+        try:
+            self._attachment = self._start(source, socket)
+        except OSError as error:
+            _log.warning("the commit thread cannot start", reason=str(error))
+            source.take_back(self._outbox.buffer.end, b"")
+            return
+        for link in streaming:
+            link.pause_reading()
+
+    def _start(self, source: WalSource, socket: SourceSocket) -> _Attachment:
+        """Start the thread. After an OSError nothing has changed."""
+        state, names = self._new_state(socket)
+        with ExitStack() as stack:
+
+            def owned(descriptor: int) -> int:
+                stack.callback(os.close, descriptor)
+                return descriptor
+
+            # Python may still write to the server, and closes its descriptor if that fails.
+            state.source.channel.socket = owned(os.dup(socket.descriptor))
+            state.stop = owned(os.eventfd(0, os.EFD_CLOEXEC))
+            state.wakeup = owned(os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC))
+            loop = asyncio.get_running_loop()
+            loop.add_reader(state.wakeup, self._on_wakeup)
+            stack.callback(loop.remove_reader, state.wakeup)
+            if not self._library.boreal_commit_start(ctypes.byref(state)):
+                raise OSError("no thread can be created")
+            return _Attachment(state, source, names, stack.pop_all())
+
+    def _new_state(self, socket: SourceSocket) -> tuple[ThreadState, tuple[NodeName, ...]]:
+        outbox, buffer, buffers = self._outbox, self._outbox.buffer, mapped_address(self._buffers)
+        header, scls = outbox.header(), outbox.scls
+        state = ThreadState(vdl=outbox.vdl, quorum=outbox.write_quorum, link_count=len(scls))
+        state.header, state.header_bytes = header, len(header)
+        state.source.is_walsender, state.source.received = socket.is_walsender, buffers
+        state.source.applied = self._applied
+        if socket.durable is not None:
+            state.source.durable = ctypes.pointer(socket.durable)
+        state.wal.limit = self._limit = outbox.reserve()
+        state.wal.ring, state.wal.capacity_bytes = buffer.address, buffer.capacity_bytes
+        state.wal.start, state.wal.end = buffer.start, buffer.end
+        outbox.group_commit.copy_to(state.groups)
+        for number, (name, scl) in enumerate(scls.items()):
+            link = state.links[number]
+            link.channel.socket, link.scl = -1, scl
+            link.frame = buffers + RECEIVED_BYTES + number * FRAME_BYTES
+            if self._links[name].state is LinkState.STREAMING:
+                self._links[name].copy_to(link)
+        return state, tuple(scls)
+
+    # --- following and detaching ---------------------------------------------------------------
+
+    def poll(self) -> None:
+        """Bring the outbox's WAL buffer and VDL up to date, if the thread is attached."""
+        if (attachment := self._attachment) is None:
+            return
+        state, progress = ctypes.byref(attachment.state), self._progress
+        self._poll(state, ctypes.byref(progress))
+        if progress.ended:  # this poll has consumed the wakeup
+            asyncio.get_running_loop().call_soon(self._on_wakeup)
+        self._outbox.follow(progress.end, zip(attachment.names, progress.scls, strict=False))
+        self._limit = self._outbox.reserve()
+        self._store(state, self._limit, self._applied)
+
+    def poll_contacts(self) -> None:
+        """Like `poll`, and also bring each link's `contact_at` up to date."""
+        self.poll()
+        if (attachment := self._attachment) is not None:
+            for name, contact_ns in zip(attachment.names, self._progress.contacts_ns, strict=False):
+                if contact_ns:
+                    self._links[name].contact_at = contact_ns / NANOSECONDS
+
+    def _on_wakeup(self) -> None:
+        self.poll()
+        if self._progress.ended:
+            self.detach()
+
+    def detach(self) -> None:
+        """Stop the thread, if it is attached, and go on in Python where it was."""
+        if (attachment := self._attachment) is None:
+            return
+        state, outbox = attachment.state, self._outbox
+        self._library.boreal_commit_stop(ctypes.byref(state))
+        self._attachment = None
+        attachment.descriptors.close()
+        natives = dict(zip(attachment.names, state.links, strict=False))
+        links = [(self._links[name], x) for name, x in natives.items() if x.channel.socket >= 0]
+        for link, native in links:
+            link.copy_from(native)
+        outbox.follow(state.wal.end, ((name, native.scl) for name, native in natives.items()))
+        self._groups_in_python = 0
+        outbox.copy_from(state)
+        for link, native in links:
+            link.resume(native.unhandled)
+        attachment.source.take_back(outbox.buffer.end, state.source.unhandled)

@@ -1,0 +1,131 @@
+"""The structures of commit_thread.h, which describes their fields."""
+
+from __future__ import annotations
+
+import ctypes
+from ctypes import c_char_p, c_int64, c_uint8, c_uint32, c_uint64, c_void_p
+from itertools import compress
+from typing import Final
+
+from boreal.rpc.channel import Channel
+from boreal.rpc.frames import MAX_APPEND_BYTES
+from compute_node.shipping.latency import BUCKETS, upper_bound
+
+MAX_LINKS: Final = 6
+RECEIVED_BYTES: Final = 256 * 1024
+FRAME_BYTES: Final = MAX_APPEND_BYTES + 4096
+"""The largest append, with the other fields of its request."""
+NANOSECONDS: Final = 1_000_000_000
+_RESPONSE_BYTES: Final = 32
+_MAX_ARRIVALS: Final = 64
+_BIT_LENGTHS: Final = 65
+
+
+def _words(*names: str) -> list[tuple[str, type[c_uint64]]]:
+    return [(name, c_uint64) for name in names]
+
+
+class Histogram(ctypes.Structure):
+    """`struct histogram`, which has the buckets of `compute_node.shipping.latency`."""
+
+    _fields_ = (("sum", c_uint64), ("counts", c_uint32 * BUCKETS))
+
+    def by_bucket(self) -> dict[int, int]:
+        """The counts that are not zero."""
+        counts = memoryview(self.counts).cast("B").cast("I")
+        return {bucket: counts[bucket] for bucket in compress(range(BUCKETS), counts)}
+
+    def by_bit_length(self) -> list[int]:
+        """The counts in the buckets of `boreal.observability.histogram`."""
+        counts = [0] * _BIT_LENGTHS
+        for bucket, count in self.by_bucket().items():
+            counts[upper_bound(bucket).bit_length()] += count
+        return counts
+
+
+class Link(ctypes.Structure):
+    """`struct link`."""
+
+    _fields_ = (
+        ("channel", Channel),
+        *_words("scl", "contact_ns", "heard_ns", "in_flight", "sent_end", "sent_vdl", "sent_ns"),
+        *_words("frame", "unsent_at", "frame_bytes"),
+        ("response", c_uint8 * _RESPONSE_BYTES),
+        *_words("response_bytes", "batches", "shipped_bytes"),
+        ("acks_us", Histogram),
+    )
+
+    @property
+    def unsent(self) -> bytes:
+        """The part of the last append that the socket has not taken."""
+        return ctypes.string_at(self.frame + self.unsent_at, self.frame_bytes - self.unsent_at)
+
+    @property
+    def unhandled(self) -> bytes:
+        """The bytes that were received and not handled."""
+        return bytes(self.response[: self.response_bytes])
+
+
+class Source(ctypes.Structure):
+    """`struct source`."""
+
+    _fields_ = (
+        ("channel", Channel),
+        *_words("is_walsender", "applied"),
+        ("durable", ctypes.POINTER(c_uint64)),
+        *_words("received", "received_bytes"),
+    )
+
+    @property
+    def unhandled(self) -> bytes:
+        """The bytes that were received and not handled."""
+        return ctypes.string_at(self.received, self.received_bytes)
+
+
+class Wal(ctypes.Structure):
+    """`struct wal`."""
+
+    _fields_ = (("ring", c_void_p), *_words("capacity_bytes", "start", "end", "limit"))
+
+
+class Groups(ctypes.Structure):
+    """`struct groups`."""
+
+    _fields_ = _words("end", "began_ns", "write_ios", "sent_bytes", "durable", "took_ns")
+
+
+class Arrival(ctypes.Structure):
+    """`struct arrival`."""
+
+    _fields_ = _words("end", "at_ns")
+
+
+class ThreadState(ctypes.Structure):
+    """`struct commit_thread`."""
+
+    _fields_ = (
+        ("stop", c_int64),
+        ("wakeup", c_int64),
+        *_words("vdl", "ended", "quorum", "link_count"),
+        ("header", c_char_p),
+        ("header_bytes", c_uint64),
+        ("source", Source),
+        ("wal", Wal),
+        ("groups", Groups),
+        ("links", Link * MAX_LINKS),
+        ("arrivals", Arrival * _MAX_ARRIVALS),
+        ("arrival_count", c_uint64),
+        ("commits_us", Histogram),
+        ("batch_bytes", Histogram),
+        ("id", c_uint64),
+    )
+
+
+class Progress(ctypes.Structure):
+    """`struct progress`."""
+
+    _fields_ = (
+        *_words("ended", "vdl", "end"),
+        ("scls", c_uint64 * MAX_LINKS),
+        ("contacts_ns", c_uint64 * MAX_LINKS),
+    )
