@@ -54,6 +54,7 @@ def await_minimum(cluster, name):
     until(lambda: cluster.instance_status(name).capacity_acu == 0.5, f"{name} to be at its minimum")
 
 
+@pytest.mark.long
 def test_memory_is_returned_after_load(shop):
     name = shop.writer_name()
     server = psutil.Process(shop.instance_status(name).postgres_pid)

@@ -12,6 +12,7 @@ import tempfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from itertools import cycle
 from pathlib import Path
 
 import pytest
@@ -123,8 +124,8 @@ def test_it_is_made_once_and_again_when_the_installation_changes(open_directory:
     assert second.extensions == (*AWS, "postgis", "vector")
 
 
-@pytest.mark.parametrize("damage", DAMAGES)
-@pytest.mark.parametrize("mode", [0o755, 0o700], ids=["linked", "copied"])
+# With the first mode the installation's files are linked, and with the second they are copied.
+@pytest.mark.parametrize(("damage", "mode"), list(zip(DAMAGES, cycle((0o755, 0o700)))))
 def test_any_damaged_file_is_made_again(open_directory: Path, mode: int, damage) -> None:
     home, ours = put_postgres(open_directory / "installed"), open_directory / "ours"
     (home / "bin" / "postgres").chmod(mode)

@@ -217,7 +217,9 @@ def random_histories_with(library):
         uvloop.run(random_history(engine, tls=tls, seed=1))
 
 
-@pytest.mark.parametrize("sanitizers", ["address,undefined", "thread"])
+@pytest.mark.parametrize(
+    "sanitizers", ["address,undefined", pytest.param("thread", marks=pytest.mark.long)]
+)
 def test_the_sanitizers_find_nothing(sanitizers):
     call = f"from {__name__} import random_histories_with as run; run(library)"
     run_sanitized("boreal_commit", call, sanitizers)
@@ -232,7 +234,8 @@ async def test_three_nodes_release_no_commit(engine):
         f.nodes[2].pause()
         before = server.vdl
         server.write(b"y" * 100)
-        await until_async(lambda: sum(link.scl == server.end for link in f.shipper.links) == 3)
+        scls = f.shipper._tracker.scls.values()  # `links` would detach the thread, `end` polls it
+        await until_async(lambda: f.shipper.end == server.end and [*scls].count(server.end) == 3)
         assert server.vdl == f.shipper.vdl == before
         f.nodes[0].resume()
         await server.durable_to_the_end()

@@ -33,8 +33,8 @@ def vdl_in_c(vdl, scls, node, scl):
         stack.callback(os.close, state.stop)
         stack.callback(os.close, state.wakeup)
         state.source.channel.socket = source.fileno()
-        state.groups.end = min(scl, vdl)  # nothing is left to send to the node
-        state.wal.start = end
+        state.groups.end = vdl
+        state.wal.start, state.wal.capacity_bytes = end, 1  # it has no WAL to send to the node
         for native, (name, known) in zip(state.links, scls.items(), strict=False):
             native.channel.socket, native.scl = link.fileno() if name == node else -1, known
             native.in_flight, native.sent_end = name == node, scl
