@@ -11,7 +11,7 @@ from typing import Any
 from boreal.local import proxy_list
 from boreal.local.fleet import FleetConfig
 from boreal.names import CONTROL, ENDPOINTS, FIRST, HOST, REPLICATOR, WAREHOUSE
-from boreal.system.files import write_atomic
+from boreal.system.files import remove_with_drafts, write_atomic
 
 
 def write_fleet_targets(fleet: FleetConfig, instance_ports: Mapping[str, int]) -> None:
@@ -56,7 +56,7 @@ def _target(port: int, instance: str, component: str, **labels: str) -> dict[str
 
 def _write(path: Path, groups: list[dict[str, Any]]) -> None:
     if not groups:
-        path.unlink(missing_ok=True)
+        remove_with_drafts(path)
         return
     content = json.dumps(groups, indent=2) + "\n"
     with suppress(FileNotFoundError):

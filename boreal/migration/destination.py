@@ -19,7 +19,7 @@ from boreal.names import FIRST, connection_string
 from boreal.operations.pausing import can_pause
 from boreal.operations.reporter import Reporter
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec
-from boreal.system.files import write_atomic
+from boreal.system.files import remove_with_drafts, write_atomic
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -123,7 +123,7 @@ class Destination:
     def forget_source(self) -> None:
         """Delete what `keep_source` has kept."""
         if home := self._home():
-            (home / IMPORT_SOURCE).unlink(missing_ok=True)
+            remove_with_drafts(home / IMPORT_SOURCE)
 
     def keep_source(self, given: str) -> None:
         """Keep the source's URL with its password for later commands, if the cluster is local."""

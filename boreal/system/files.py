@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import glob
 import os
 import resource
 import secrets
@@ -28,6 +29,13 @@ def write_atomic(path: Path, content: str | bytes, *, mode: int = PRIVATE) -> No
         draft.unlink(missing_ok=True)
         raise
     sync_directory(path.parent)
+
+
+def remove_with_drafts(path: Path) -> None:
+    """Remove `path` if it exists, and the temporary files of a `write_atomic` that was killed."""
+    for draft in path.parent.glob(f".{glob.escape(path.name)}.{'[0-9a-f]' * 8}"):
+        draft.unlink(missing_ok=True)
+    path.unlink(missing_ok=True)
 
 
 def make_directory(directory: Path, mode: int | None = None) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from boreal.errors import CorruptData
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
-from boreal.system.files import sync_directory, write_atomic
+from boreal.system.files import remove_with_drafts, sync_directory, write_atomic
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,7 +70,7 @@ class Record:
 
     def forget(self, directory: Path) -> None:
         """Remove its file."""
-        (directory / f"{self.id}.json").unlink(missing_ok=True)
+        remove_with_drafts(directory / f"{self.id}.json")
         sync_directory(directory)
 
 
