@@ -61,7 +61,10 @@ def test_a_deadlock_is_a_failure(mysql: StockMysql) -> None:
 
 @pytest.mark.long
 def test_a_server_that_freezes_and_crashes(mysql: StockMysql) -> None:
-    runs = [Run(dsn(mysql), make(kind), 1) for kind in ("ledger", "append", "bank", "ddl")]
+    # A crash in a RENAME can lose a table whose path has a space or the like (MySQL bug 113416).
+    ddl_workload = KINDS["ddl"](name="crashed", options={}, seed=7)
+    workloads = (make("ledger"), make("append"), make("bank"), ddl_workload)
+    runs = [Run(dsn(mysql), workload, 1) for workload in workloads]
     for run in runs:
         run.wait_for(Outcome.OK, 30)
     psutil.Process(mysql.pid).suspend()
