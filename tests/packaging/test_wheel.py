@@ -56,6 +56,7 @@ def test_an_installed_boreal_has_its_extensions_and_runs_the_tutorial(user):
         )
         assert "32|2|t" in run("boreal", "psql", "--", "-At", "-c", query, **user)
         run_page("tutorial.md", **user)
+        run("pip", "uninstall", "--yes", "duckdb", **user)  # in `long`, another test installs it
         create = ("boreal", "integration", "create")
         refused = subprocess.run(create, capture_output=True, text=True, check=False, **user)
         assert refused.returncode == 2
