@@ -24,6 +24,8 @@ _PARSERS = {
     ("integer[]", "witnessed_number[]"): lambda text: text.strip("[]{}").replace(" ", "").lower(),
 }
 _BINARY = {"bytea", "blob"}
+_PADDING = "pad"
+"""The column that makes a table large. Its text could exceed the Data API's limit for a result."""
 _DURATIONS = {"interval", "time"}
 _SECONDS = {POSTGRES: "extract(epoch from {})", MYSQL: "time_to_sec({})", "warehouse": "epoch({})"}
 
@@ -55,7 +57,7 @@ def _query(table, kinds, dialect):
         if kind in _DURATIONS:
             seconds = _SECONDS[dialect].format(quoted(column))
             return f"cast({seconds} as decimal(20, 0))"
-        return f"md5({quoted(column)})" if kind in _BINARY else quoted(column)
+        return f"md5({quoted(column)})" if kind in _BINARY or column == _PADDING else quoted(column)
 
     columns = ", ".join(expression(*each) for each in kinds.items())
     name = ".".join(map(quoted, table))
