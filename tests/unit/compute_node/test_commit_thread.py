@@ -1,7 +1,7 @@
 """The commit thread releases exactly the commits that Python would, whenever it is detached.
 
 Method: a fake database server sends WAL in either engine's protocol, through the writer's own
-connection, to a shipper with six fake storage nodes. It checks each VDL that it is told against
+connection, to a shipper with six fake storage nodes. It checks each VDL that it receives against
 what the nodes hold at that moment. Also under AddressSanitizer and ThreadSanitizer.
 """
 

@@ -22,7 +22,7 @@ from tests.support.quorum.simulator import run_fleet_seed, run_seed
 
 
 def vdl_in_c(vdl, scls, node, scl):
-    """The VDL that the database server is told after one acknowledgement; `vdl` if it is none."""
+    """The VDL that the database server receives after one acknowledgement; `vdl` if it is none."""
     state, end = ThreadState(vdl=vdl, quorum=4, link_count=len(scls)), max(scl, *scls.values())
     state.wal.end, state.wal.limit = end, end + RECEIVED_BYTES
     with ExitStack() as stack:
