@@ -6,6 +6,7 @@ sync, rename and deletion. A write that fails halfway stands in for a full disk.
 
 import asyncio
 import errno
+import io
 import os
 import random
 import shutil
@@ -27,7 +28,7 @@ from boreal.types import BlockNumber, Fork, Lsn, PageKey, RelationFork
 from lab.faults import bits
 from storage_node.index import database, image_files, image_reclaim, image_store
 from storage_node.index.entries import fork_key
-from storage_node.index.image_format import lz4_library
+from storage_node.index.image_format import ImageFormat, lz4_library
 from storage_node.index.image_reclaim import Reclaimer
 from storage_node.index.imported_pages import Imported, PageStore
 from storage_node.index.page_images import IMAGES_TABLE, Refusal, image_row, refusal_row
@@ -104,6 +105,20 @@ async def test_pages_take_little_more_than_their_entropy(tmp_path, pages, cipher
         assert run.pages == b"".join(page for _, page in rows)
     plain = any(b"secret" in path.read_bytes() for path in tmp_path.iterdir())
     assert plain != cipher.encrypted
+
+
+def test_only_the_page_after_one_that_hardly_shrinks_is_compressed_less():
+    rng = random.Random(1)
+    words = [rng.randbytes(6) for _ in range(50)]
+    text, noise = b"".join(rng.choices(words, k=1400))[:8192], rng.randbytes(8192)
+    pages, keys = [text, noise, text, text], [key_of(block) for block in range(4)]
+    images = ImageFormat(page_bytes=8192, key_bytes=len(keys[0]), cipher=NO_CIPHER, aad_prefix=b"")
+    records, lengths = images.encode(keys, pages)
+    assert lengths[0] == lengths[3] < lengths[2] < lengths[1]
+    stream = io.BytesIO(records)
+    assert [
+        images.decode(key, stream.read(n)) for key, n in zip(keys, lengths, strict=True)
+    ] == pages
 
 
 def test_an_lz4_package_that_hides_its_functions_is_refused(monkeypatch):
