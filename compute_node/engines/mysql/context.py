@@ -24,6 +24,7 @@ from compute_node.engines.mysql import plugin, shim
 from compute_node.engines.mysql.bundles import DurableState, Restore
 from compute_node.engines.mysql.data_directory import (
     NewRedo,
+    encoded_tablespaces,
     lay_out,
     make_empty,
     remove_orphaned_directories,
@@ -63,6 +64,8 @@ class Server:
     lease: Lease
     statistics: Statistics
     resources: MysqlResources
+    misses_tables: bool
+    """Whether its crash recovery has left tables unreadable; see `encoded_tablespaces`."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -102,7 +105,7 @@ class InstanceContext:
 
         Without `wal` it is a reader, whose writes stay in its local files. A writer's clients are
         held back until its lease is renewed. The body is cancelled, and the cause raised, if the
-        server exits or freezes or a page cannot be read. For `upgrade`, see `server_upgrade`.
+        server exits or freezes or a page cannot be read. For `upgrade`, see `writer_start`.
         """
         config, account, writer = self.config, self.binaries.account, wal is not None
         path, state = data_directory(config), replace(durable.state, redo_sn=redo.end_sn)
@@ -111,6 +114,7 @@ class InstanceContext:
         if config.handover_dir is not None:
             await in_thread(make_empty, config.handover_dir, account)
         await in_thread(lay_out, path, state, redo, identity, account)
+        laid_out = await in_thread(encoded_tablespaces, path)
         async with AsyncExitStack() as stack:
             pages = PageService(self.storage, durable.read_point, writer=writer)
             await stack.enter_async_context(pages.listening(config.page_socket, account))
@@ -152,6 +156,7 @@ class InstanceContext:
             tasks.spawn(mysqld.watch(), "mysqld")
             tasks.spawn(mysqld.keep_logs(), "logs")
             await mysqld.wait_ready()
+            renamed = await in_thread(encoded_tablespaces, path) - laid_out
             await self.settings.start(mysqld)
             tasks.spawn(self.settings.follow(mysqld), "settings")
             tasks.spawn(self._refresh(), "refresh")
@@ -168,7 +173,12 @@ class InstanceContext:
                 trim_wal_buffer=self.trim_wal_buffer,
             )
             self.server = Server(
-                mysqld=mysqld, pages=pages, lease=lease, statistics=statistics, resources=resources
+                mysqld=mysqld,
+                pages=pages,
+                lease=lease,
+                statistics=statistics,
+                resources=resources,
+                misses_tables=bool(renamed),
             )
             try:
                 yield self.server

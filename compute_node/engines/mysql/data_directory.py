@@ -80,6 +80,17 @@ def lay_out(
     create("auto.cnf", identity, len(identity))
 
 
+def encoded_tablespaces(path: Path) -> set[tuple[Path, int]]:
+    """The path and inode of each tablespace whose schema or table has a special character.
+
+    Crash recovery undoes unfinished DDL by renaming files back. MySQL then takes the tablespace's
+    name from the path without decoding it, and reports the table's file as missing until its next
+    start (MySQL bug 113416). So a server must not take clients if its start added to this set.
+    """
+    files = path.glob("*/*.ibd")
+    return {(each, each.stat().st_ino) for each in files if "@" in each.parent.name + each.name}
+
+
 async def remove_orphaned_directories(path: Path, state: VolumeState, session: Session) -> None:
     """Remove the empty directories of no schema, which make CREATE DATABASE fail.
 

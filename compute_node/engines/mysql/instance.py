@@ -50,9 +50,9 @@ from compute_node.engines.mysql.server.clients import (
 from compute_node.engines.mysql.server.configuration import handover_socket
 from compute_node.engines.mysql.server.sampler import sampling
 from compute_node.engines.mysql.server.user_settings import UserSettings
-from compute_node.engines.mysql.server_upgrade import upgraded_server
 from compute_node.engines.mysql.verify.run import verify
 from compute_node.engines.mysql.writer import Writer
+from compute_node.engines.mysql.writer_start import upgraded_server
 from compute_node.incarnation import IncarnationState
 from compute_node.lease import FormerLease
 from compute_node.metrics import (

@@ -200,6 +200,11 @@ class Reader:
                 tasks.spawn(point.run(), "kept point")
                 redo, hot = NewRedo.after(durable.state), await self._begin_prewarm(durable)
                 async with context.running(durable, redo, prefetch=hot) as server:
+                    if server.misses_tables:
+                        raise ProcessFailed(
+                            "this reader started in the middle of DDL, which left MySQL unable to "
+                            "open the statement's tables, so it starts over"
+                        )
                     watch.lap("start")
                     _log.info("reader started", lsn=format_lsn(self._read_point), **watch.took_ms)
                     tasks.spawn(self._follow_source(durable), "source")

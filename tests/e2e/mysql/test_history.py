@@ -16,6 +16,7 @@ from itertools import count
 import pymysql
 import pytest
 
+from boreal.types import format_lsn, parse_lsn
 from tests.e2e.mysql.cluster import rows
 from tests.e2e.roles import settled
 from tests.support.waiting import until
@@ -93,6 +94,18 @@ def test_a_time_just_before_a_statement_has_nothing_of_it(cluster, mistake):
     assert cluster.gtids() == gtids
     order(cluster)
     assert cluster.query("select * from orders") == [(1,), (2,), (3,)]
+
+
+def test_tables_with_special_names_are_readable_after_half_a_rename(cluster):
+    """Stock MySQL reports their tablespaces as missing, until its next start."""
+    tables = [f"`my-app`.t{number}" for number in range(8)]
+    cluster.run("create database `my-app`", *(f"create table {each} select 1" for each in tables))
+    before = parse_lsn(cluster.status()["volume"]["vdl"])
+    cluster.run("rename table " + ", ".join(f"{each} to {each}_new" for each in tables))
+    after = parse_lsn(cluster.status()["volume"]["vdl"])
+    backtrack(cluster, format_lsn((before + after) // 2))
+    assert cluster.query(f"select count(*) from {', '.join(tables)}") == [(1,)]
+    cluster.run("drop database `my-app`")
 
 
 @pytest.mark.long

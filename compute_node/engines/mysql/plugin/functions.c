@@ -126,7 +126,7 @@ release_memory(Call *call, Arguments *arguments, char *short_result, unsigned lo
 	return call->buffer;
 }
 
-/* Whether this server started on another minor version's system tables (server_upgrade.py). */
+/* Whether this server started on another minor version's system tables (writer_start.py). */
 static char *
 upgrade_pending(Call *call, Arguments *arguments, char *short_result, unsigned long *length,
 				unsigned char *is_null, unsigned char *failed)
