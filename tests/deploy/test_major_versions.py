@@ -13,6 +13,8 @@ from tests.deploy.compose.stack import whole
 from tests.deploy.composed import composed_cluster
 
 NEW = MAJORS[18].bundled
+UPGRADE_S = 900
+"""An upgrade starts many servers in turn, and beside other suites containers get little CPU."""
 
 
 def versions(stack, name):
@@ -21,20 +23,19 @@ def versions(stack, name):
 
 
 @pytest.mark.long
-@pytest.mark.timeout(1200, func_only=True)
+@pytest.mark.timeout(2400, func_only=True)
 def test_a_clone_is_upgraded_in_place_and_main_by_blue_green(image):
     with with_builds(image, NEW) as both, composed_cluster(both) as stack:
         stack.up("RUNTIME=docker")
         stack.boreal("clone", "trial")
-        print(
-            stack.boreal("upgrade", "--cluster=trial", "--to=18", "--allow-major-version-upgrade")
-        )
+        in_place = ("upgrade", "--cluster=trial", "--to=18", "--allow-major-version-upgrade")
+        print(stack.boreal(*in_place, timeout_s=UPGRADE_S))
         assert versions(stack, "trial") == {NEW}
         stack.boreal("drop", "trial", "--yes")
 
         with LedgerRun(stack.dsn, rate=5, timeout_s=8) as ledger:
             ledger.progress()
-            print(stack.boreal("blue-green", "create", "--to=18"))
+            print(stack.boreal("blue-green", "create", "--to=18", timeout_s=UPGRADE_S))
             print(stack.boreal("blue-green", "switchover"))
             ledger.progress()
         assert ledger.violations(one_history=False) == []
