@@ -22,6 +22,7 @@ from tests.e2e.disks import failures, lose_disk, whole
 from tests.e2e.local import NODES, LocalCluster, fleet_directory, local_cluster
 from tests.released.archive import unpack
 from tests.released.opening import RELEASED, answers, with_ports
+from tests.support.live_directory import find
 from tests.support.ports import free_ports
 from tests.support.waiting import until
 
@@ -65,7 +66,7 @@ def readable(cluster: LocalCluster, *nodes: str) -> set[str]:
     found = set()
     for node in nodes or NODES:
         volumes = cluster.directory / node / "volumes"
-        for path in filter(Path.is_file, volumes.rglob("*")):
+        for path in filter(Path.is_file, find(volumes)):
             with suppress(FileNotFoundError):
                 if WORD.encode() in path.read_bytes():
                     found.add("/".join(path.relative_to(volumes).parts[1:3]))

@@ -17,6 +17,7 @@ from tests.e2e.disks import lose_disk, whole
 from tests.e2e.local import NODES
 from tests.e2e.rds import ENGINE, add_instance, available, deleted, described
 from tests.support.aws_account import Account
+from tests.support.live_directory import find
 from tests.support.waiting import until
 
 MARKER = "kingfisher"
@@ -155,7 +156,7 @@ def test_encryption_is_inherited_by_branches_and_rebuilt_copies(cluster, twin):
     keys = [(x / "key").read_text() for node in NODES for x in encrypted_volumes(cluster, node)]
     assert len(set(keys)) == 2 * len(NODES)
     for volume in encrypted_volumes(cluster, "sn-1"):
-        for path in volume.rglob("*"):
+        for path in find(volume):
             with suppress(FileNotFoundError):  # a running node deletes files
                 assert not path.is_file() or MARKER.encode() not in path.read_bytes(), path
     cluster.boreal("drop", "of-twin", "--yes")

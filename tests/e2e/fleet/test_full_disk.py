@@ -17,6 +17,7 @@ from boreal.local.cluster import directory_of
 from tests.e2e.local import LocalCluster
 from tests.e2e.mysql.cluster import MysqlCluster
 from tests.support.incidents import fleet_logs
+from tests.support.live_directory import find
 from tests.support.small_disk import mounted
 from tests.support.waiting import TIMEOUT_S, until
 
@@ -104,7 +105,7 @@ def test_another_program_fills_the_disk(disk, clusters):
             for cluster, (rows, _) in before.items():
                 assert_only_reads(cluster, rows)
             assert mysql.query("select length(pad) from big") == [(9_000_000,)]
-        assert next(mysql.directory.rglob("big.ibd")).stat().st_blocks * 512 < 1 << 20
+        assert next(find(mysql.directory, "big.ibd")).stat().st_blocks * 512 < 1 << 20
     for cluster, (rows, starts) in before.items():
         assert_writes(cluster, rows)
         await_event(cluster, "storage_available")

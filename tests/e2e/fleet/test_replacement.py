@@ -23,6 +23,7 @@ from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.clones import created
 from tests.e2e.local import LocalCluster, local_cluster
 from tests.e2e.mysql.cluster import MysqlCluster
+from tests.support.live_directory import find
 from tests.support.waiting import until
 
 _SUM = "select count(*), sum(n) from numbers"
@@ -53,7 +54,7 @@ def page_bytes(fleet: LocalCluster) -> int:
         except FileNotFoundError:  # a running node deletes files
             return 0
 
-    return max(sum(map(size, node.rglob("*.images"))) for node in fleet.directory.glob("sn-*"))
+    return max(sum(map(size, find(node, "*.images"))) for node in fleet.directory.glob("sn-*"))
 
 
 def members(cluster: LocalCluster) -> set[str]:

@@ -32,6 +32,7 @@ from tests.e2e.imports.mysql_source import (
     writing,
 )
 from tests.e2e.mysql.cluster import MysqlCluster, rows
+from tests.support.live_directory import find
 from tests.support.mysql_server import stock_mysql
 from tests.support.waiting import until
 
@@ -76,7 +77,7 @@ def assert_password_is_nowhere(fleet):
         check=False,
     )
     assert found.stdout == ""
-    assert not list(fleet.directory.rglob("import-source"))
+    assert not list(find(fleet.directory, "import-source"))
 
 
 def connections_to(source):

@@ -29,6 +29,7 @@ from tests.e2e.imports.test_postgres import CHANGES, SHOP, schema_of, writing
 from tests.e2e.local import LocalCluster
 from tests.support.command import BOREAL
 from tests.support.incidents import expect
+from tests.support.live_directory import find
 from tests.support.waiting import TIMEOUT_S, until
 
 POWERS = """
@@ -241,7 +242,7 @@ def test_an_import_outlasts_restarts_and_a_crash_of_its_first_writer(fleet, sour
 
     command = [BOREAL, "import", name, "--finish", f"--data-dir={fleet.directory}"]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as finishing:
-        logs = cluster.directory.rglob("db-1*.log")
+        logs = find(cluster.directory, "db-1*.log")
         log = next(path for path in logs if "PostgreSQL is consistent" in path.read_text())
         until(lambda: "the superuser is replaced" in log.read_text(), "the conversion")
         cluster.kill_pid(cluster.postmaster(), "postgres")
@@ -258,7 +259,7 @@ def test_an_import_outlasts_restarts_and_a_crash_of_its_first_writer(fleet, sour
         assert new.execute("select nextval('s')").fetchone() > drawn
         assert new.execute("show is_superuser").fetchone() == ("off",)
     assert source.leftovers("postgres") == []
-    logs = (path.read_bytes() for path in fleet.directory.rglob("*.log"))
+    logs = (path.read_bytes() for path in find(fleet.directory, "*.log"))
     assert not any(b"rd-of-the-source" in log for log in logs)
 
 

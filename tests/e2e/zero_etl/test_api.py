@@ -13,6 +13,7 @@ import pytest
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, ClusterState
 from tests.e2e.zero_etl.replicated import replicated
 from tests.support.aws_api.notifying import refused
+from tests.support.live_directory import find
 from tests.support.waiting import until
 
 
@@ -128,7 +129,7 @@ def test_a_source_runs_again_after_a_stop_and_after_a_restart_of_the_fleet(fleet
 @pytest.mark.long
 def test_a_namespace_that_is_deleted_while_the_warehouse_is_down_loses_its_files(fleet, account):
     def files():
-        return list((fleet.directory / "warehouse").rglob(f"*{namespace['namespaceId']}*"))
+        return list(find(fleet.directory / "warehouse", f"*{namespace['namespaceId']}*"))
 
     serverless = account.client("redshift-serverless")
     namespace = serverless.create_namespace(namespaceName="doomed")["namespace"]
