@@ -47,6 +47,7 @@ def test_a_pool_behind_the_rehearsals_service_stays_at_the_former_writer(dsn, tm
     try:
         kind.rolled_out("deployment/rehearsal")
         url = kind.service_dsn("rehearsal-writer")
+        kind.query(url, "select 1")  # kube-proxy opens the port a moment later
         check_failover(url, lambda: kind.boreal("failover"))
     finally:
         kind.kubectl("delete", *added)
