@@ -58,6 +58,17 @@ def add_reader(cluster: ComposedCluster, name: str, identifier: str) -> None:
     )
 
 
+def delete_instance(cluster: ComposedCluster, identifier: str) -> None:
+    """Delete an instance, and wait until its identifier is free: its container ends earlier."""
+    rds = cluster.account().client("rds")
+    rds.delete_db_instance(DBInstanceIdentifier=identifier)
+
+    def identifiers() -> list[str]:
+        return [each["DBInstanceIdentifier"] for each in rds.describe_db_instances()["DBInstances"]]
+
+    until(lambda: identifier not in identifiers(), f"{identifier} to be deleted")
+
+
 def await_containers(cluster: ComposedCluster, *names: str) -> None:
     wanted = dict.fromkeys(names, "running")
     until(lambda: cluster.runtime_containers() == wanted, f"exactly {names} to run")

@@ -18,6 +18,7 @@ from tests.deploy.compose.stack import (
     Running,
     add_reader,
     await_containers,
+    delete_instance,
     described,
     whole,
 )
@@ -134,7 +135,7 @@ def test_the_first_cluster_gets_a_reader(cluster: ComposedCluster) -> None:
     add_reader(cluster, "main", "fourth")
     cluster.boreal("wait", "--readers=3")
     await_containers(cluster, "main-db-4")
-    cluster.account().client("rds").delete_db_instance(DBInstanceIdentifier="fourth")
+    delete_instance(cluster, "fourth")
     await_containers(cluster)
 
 
@@ -152,7 +153,7 @@ def test_the_lab_hits_a_writer_of_the_runtime(cluster: ComposedCluster, tmp_path
     (tmp_path / "supervised.yaml").write_text(_SUPERVISED)
     told = cluster.experiment(f"{tmp_path}/supervised.yaml", f"--report={tmp_path}/report.html")
     assert "freeze-server db-4" in told
-    cluster.account().client("rds").delete_db_instance(DBInstanceIdentifier="fourth")
+    delete_instance(cluster, "fourth")
     await_containers(cluster)
     whole(cluster)
 
