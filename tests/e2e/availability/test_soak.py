@@ -1,7 +1,7 @@
 """Goal: under steady load a cluster does not grow, and no transaction fails.
 
 Method: a short `make soak` with short retention and frequent bundles, so that garbage collection
-runs many times. Towards the end each node must be smaller than after the initial load. The soak's
+runs repeatedly. Towards the end each node must be smaller than after the initial load. The soak's
 own verdict needs a longer run: a busy machine collects the initial load only after the first third.
 """
 
@@ -16,6 +16,20 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from tests.support.waiting import TIMEOUT_S
+
+TWO_WAL_FILES_MIB = 32
+
+
+def final_samples(samples, node):
+    """The last third of the samples, or more, so that `node` got two files of WAL during them.
+
+    Garbage collection deletes whole files, and a busy machine fills none in a third of the run.
+    """
+    start, written_mib = len(samples) - 1, 0
+    while start > 0 and (written_mib < TWO_WAL_FILES_MIB or start > 2 * len(samples) // 3):
+        written_mib += max(0, samples[start]["log_mib"][node] - samples[start - 1]["log_mib"][node])
+        start -= 1
+    return samples[start:]
 
 
 @pytest.mark.long
@@ -40,8 +54,9 @@ def test_a_while_of_steady_load(tmp_path: Path) -> None:
     found = json.loads(path.read_text())
     assert found["verdict"]["errors"] == []
     assert done.returncode == (0 if found["holds"] else 1)
-    loaded, *later = (sample["disk_mib"] for sample in found["samples"])
+    loaded = found["samples"][0]["disk_mib"]
     assert len(loaded) == 6
     for node, size in loaded.items():
-        assert min(each[node] for each in later[-len(later) // 3 :]) < size, done.stderr
+        sizes = [sample["disk_mib"][node] for sample in final_samples(found["samples"], node)]
+        assert min(sizes) < size, done.stderr
     assert found["verdict"]["tps_mean"] > 0
