@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 import random
 import socket
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -29,6 +30,19 @@ def is_free(port: int, host: str = LOOPBACK) -> bool:
         except OSError:
             return False
     return True
+
+
+@contextmanager
+def reserved(port: int | None) -> Iterator[None]:
+    """Keep `free_ports` in every process from choosing this port during the block.
+
+    Clients that connect are refused. Does nothing for None, or for a port that is already taken.
+    """
+    with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as holder:
+        if port:
+            with suppress(OSError):  # whoever needs the port reports that
+                holder.bind((LOOPBACK, port))
+        yield
 
 
 def accepts(port: int) -> bool:

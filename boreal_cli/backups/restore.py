@@ -174,7 +174,8 @@ def _from_archive(place: Place | None, options: RestoreOptions, reporter: Report
     if place is None or is_down:
         listing = asyncio.run(Direct(options.url).listing())
     else:
-        listing = asyncio.run(_listing(place, access))
+        with ports.reserved(options.port):  # this may start the replicator
+            listing = asyncio.run(_listing(place, access))
     backup = _chosen(listing, options, reporter)
     _check_key(place, backup, options.key_file)
     if place is None or is_down:
@@ -235,7 +236,8 @@ def _start_fleet(
         port, reader_port = ports.free_ports(2, avoid=[options.port or 0, (options.port or 0) + 1])
     engine = backup.spec.engine or POSTGRES  # the other engine need not be downloaded
     up = UpOptions(data_dir=data_dir, engine=engine, postgres_port=port, reader_port=reader_port)
-    return bring_up(up, reporter)
+    with ports.reserved(options.port):
+        return bring_up(up, reporter)
 
 
 def _restore(
@@ -249,7 +251,8 @@ def _restore(
     spec.backup_retention_days = default_retention(place, options.retention_days)
     set_range(spec, options.capacity or range_of(backup.spec))
     spec.origin.archive.needs_grant = bool(access.credentials or access.master_key)
-    asyncio.run(_admit(place, spec.name, access))
+    with ports.reserved(options.port):  # this may start the replicator
+        asyncio.run(_admit(place, spec.name, access))
     reporter.notice(f"restoring {_what(backup, options.target)}")
 
     def undo() -> str:

@@ -25,6 +25,7 @@ import psycopg
 import pytest
 
 from boreal.client.backups import restore_spec
+from boreal.local import ports
 from boreal.local.processes import LocalProcesses
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.replicator_pb2 import Backup
@@ -267,6 +268,25 @@ def test_no_fleet_is_started_without_the_key(lost):
     with fleet_directory() as directory:
         assert lost.fingerprint in refused(LocalCluster(directory), *restore)
         assert not any(directory.iterdir())
+
+
+@pytest.mark.long
+def test_the_new_fleet_leaves_the_port_to_the_restored_cluster(lost, monkeypatch):
+    """The range is so narrow that the fleet's own processes take most of its ports."""
+    first, count = until(lambda: _adjacent_free_ports(56), "a range of free ports")
+    port = first + count // 2
+    monkeypatch.setenv(ports.PORTS_VARIABLE, f"{first}-{first + count - 1}")
+    with fleet_directory() as directory:
+        fleet = LocalCluster(directory)
+        fleet.boreal("restore", "back", *lost.access, "--snapshot=kept", f"--port={port}")
+        back = cluster_of(fleet, "back")
+        assert back.config.postgres_port == port
+        assert back.query("table words") == [("zebrafinch",)]
+
+
+def _adjacent_free_ports(count):
+    found = ports.free_ports(count)
+    return (found[0], count) if found[-1] - found[0] == count - 1 else None
 
 
 def test_a_snapshot_is_restored_under_the_new_fleets_key(lost, new_fleet):

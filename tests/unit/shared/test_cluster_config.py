@@ -12,6 +12,7 @@ import socket
 import stat
 import tempfile
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -176,6 +177,24 @@ def test_a_taken_port_is_not_free(taken: int) -> None:
     assert not ports.is_free(taken)
     with pytest.raises(BadUsage, match="free ports"):
         ports.free_ports(1, free=lambda _: False)
+
+
+def test_a_reserved_port_is_not_chosen_and_takes_no_client(monkeypatch):
+    (port,) = ports.free_ports(1, free=_never_used)
+    monkeypatch.setenv(ports.PORTS_VARIABLE, f"{port}-{port}")
+    with ports.reserved(port), ports.reserved(port), ports.reserved(None):
+        assert not ports.accepts(port)
+        with pytest.raises(BadUsage, match="free ports"):
+            ports.free_ports(1)
+    assert ports.free_ports(1) == [port]
+
+
+def _never_used(port):
+    """Whether the port is free, and has no connection in TIME_WAIT either."""
+    with socket.socket() as probe, suppress(OSError):
+        probe.bind((HOST, port))
+        return True
+    return False
 
 
 def test_ports_come_from_the_range_that_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
