@@ -129,8 +129,11 @@ def test_down_does_not_wait_for_a_write_quorum_that_is_lost(cluster: LocalCluste
         commit = threads.submit(session.execute, "insert into stopped values ('waiting')")
         until(lambda: cluster.query(waiting.format(pid)) == [(1,)], "the commit to wait")
         writer_log = cluster.directory / "logs" / f"{cluster.writer_name()}.log"
+        earlier = writer_log.stat().st_size  # other tests froze this cluster's instances
         printed = cluster.boreal("down")
         assert isinstance(commit.exception(), psycopg.OperationalError)
+    logged = writer_log.read_bytes()[earlier:].decode()
     cluster.up()
-    assert "did not stop in time" not in printed + writer_log.read_text()
+    assert "asked to stop" in logged
+    assert "did not stop in time" not in printed + logged
     assert ("acknowledged",) in cluster.query("table stopped")
