@@ -66,7 +66,7 @@ _PORTS = "10000-29999"
 A second run on the same machine needs another range, in BOREAL_PORTS.
 """
 _PROGRESS_S = 60
-_MESSAGE_CHARS = 600
+_LINE_CHARS = 200
 _OF_MAKE = ("ARGS", "MAKEFLAGS", "MFLAGS")
 """A test that runs `make` must not inherit the arguments of the `make` that runs the tests."""
 
@@ -119,9 +119,9 @@ class Suite:
         return _cases(self._report)
 
     def failures(self):
-        """The name and the message of each failure in the last run."""
+        """A line for each failure in the last run, with the test's name and the error."""
         return [
-            f"{case.get('classname')}.{case.get('name')}: {child.get('message', '')}"
+            f"{case.get('classname')}.{case.get('name')}: {_error_of(child)}"
             for case in self.cases()
             for child in case
             if child.tag in {"failure", "error"}
@@ -250,6 +250,16 @@ def _cases(report):
     return ElementTree.parse(report).iter("testcase") if report.exists() else ()
 
 
+def _error_of(failure: ElementTree.Element) -> str:
+    """The first and the last line of an error. A failed command names the cause in its last line,
+    which junit's `message` may lack.
+    """
+    lines = re.findall(r"^E +(.+)", failure.text or "", re.MULTILINE) or [
+        failure.get("message", "")
+    ]
+    return " ... ".join(line[:_LINE_CHARS] for line in dict.fromkeys((lines[0], lines[-1])))
+
+
 def _outcomes(report, log, *, may_skip):
     """With `may_skip`, any skip is accepted: a test may need others that were not selected."""
     for case in _cases(report):
@@ -282,7 +292,7 @@ def run_suites(suites, *, passed=None, jobs=2, exit_first=False, **options):
     finally:
         for suite in to_run.values():  # again, since CI may show only the end of the output
             for failure in suite.failures():
-                print("FAILED", failure[:_MESSAGE_CHARS])
+                print("FAILED", failure)
         _print_table(suites, results, with_records=not options.get("long") and not exit_first)
     return results
 

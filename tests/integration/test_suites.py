@@ -43,6 +43,14 @@ def test_the_result_and_what_a_resumed_run_leaves_out(tmp_path, body, counts):
     assert named == ["test_it: assert False"] * (body == "assert False")
 
 
+def test_a_failure_is_summarized_by_its_first_and_last_line(tmp_path):
+    printed = "up failed:\n" + "a phase\n" * 100 + "the cause\n"
+    suite = suite_with(tmp_path, f"def test_it(): raise ValueError({printed!r})")
+    suite.run("10000-10001")
+    (failure,) = suite.failures()
+    assert failure.endswith("test_it: ValueError: up failed: ... the cause")
+
+
 def test_the_source_tree_is_what_git_does_not_ignore(tmp_path):
     assert source_tree(tmp_path) is None
     subprocess.run(["git", "init", "--quiet"], cwd=tmp_path, check=True)
