@@ -6,7 +6,7 @@ import asyncio
 import signal
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -60,7 +60,8 @@ def run(options: UpOptions, at: ServicePorts, rehearsal: Rehearsal) -> None:
         otherwise=lambda _: BadUsage(f"another `boreal serve` uses {data_dir}; stop that first"),
     )
     with prepared(data_dir), only_one:
-        _check_can_start(options, at)
+        _check_stopped(data_dir)
+        options = replace(options, reserved_ports=_checked_ports(options, at))
         try:
             config = bring_up(options, terminal)
             try:
@@ -79,11 +80,17 @@ def run(options: UpOptions, at: ServicePorts, rehearsal: Rehearsal) -> None:
                     stopped.with_fleet(exposure=Exposure()).save()
 
 
-def _check_can_start(options: UpOptions, at: ServicePorts) -> None:
-    processes = LocalProcesses(options.data_dir)
+def _check_stopped(data_dir: Path) -> None:
+    processes = LocalProcesses(data_dir)
     if any(processes.status(name).alive for name in processes.names()):
-        where = where_option(options.data_dir)
+        where = where_option(data_dir)
         raise BadUsage(f"the cluster runs in the background; stop it with `boreal down{where}`")
+
+
+def _checked_ports(options: UpOptions, at: ServicePorts) -> tuple[int, ...]:
+    """The ports that the user named, except the first cluster's endpoints'. Raises BadUsage if one
+    is taken or named twice.
+    """
     wanted = {"aws": options.aws_port, "health": at.health, "console": at.console}
     for name, port in wanted.items():
         if port and ([*wanted.values()].count(port) > 1 or not ports.is_free(port, at.host)):
@@ -99,6 +106,7 @@ def _check_can_start(options: UpOptions, at: ServicePorts) -> None:
             if port in taken or not ports.is_free(port, at.host):
                 raise BadUsage(f"port {port} is taken; choose {remedy}")
             taken.add(port)
+    return tuple(port for port in taken - {writer, writer + 1} if port)
 
 
 def _summary(config: ClusterConfig, aws_port: int | None, rehearsal_port: int | None) -> str:

@@ -6,7 +6,7 @@ import os
 import random
 import socket
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -33,13 +33,14 @@ def is_free(port: int, host: str = LOOPBACK) -> bool:
 
 
 @contextmanager
-def reserved(port: int | None) -> Iterator[None]:
-    """Keep `free_ports` in every process from choosing this port during the block.
+def reserved(*ports: int | None) -> Iterator[None]:
+    """Keep `free_ports` in every process from choosing these ports during the block.
 
-    Clients that connect are refused. Does nothing for None, or for a port that is already taken.
+    Clients that connect are refused. None, and a port that is already taken, are skipped.
     """
-    with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as holder:
-        if port:
+    with ExitStack() as stack:
+        for port in filter(None, ports):
+            holder = stack.enter_context(socket.socket(socket.AF_INET, socket.SOCK_STREAM))
             with suppress(OSError):  # whoever needs the port reports that
                 holder.bind((LOOPBACK, port))
         yield

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from boreal.client.control import connect, if_reachable, of_control_plane
 from boreal.errors import BadUsage
-from boreal.local import aws, cluster, pending_change, proxy_processes, warehouse
+from boreal.local import aws, cluster, pending_change, ports, proxy_processes, warehouse
 from boreal.local.aws import NAME as AWS
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import (
@@ -74,7 +74,8 @@ def bring_up(options: UpOptions, reporter: Reporter | None = None) -> ClusterCon
                 current.load(options.data_dir)  # its role says how many instances that makes
             if options.settings:
                 validate_settings(options)
-            with cluster.locked(options.data_dir):
+            reserved = () if has_cluster(options.data_dir) else options.reserved_ports
+            with cluster.locked(options.data_dir), ports.reserved(*reserved):
                 config = prepare_config(options, processes, reporter)
                 pending = pending_change.read(options.data_dir)
         finally:

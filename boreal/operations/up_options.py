@@ -20,6 +20,8 @@ class UpOptions:
     """The port of the writer endpoint."""
     reader_port: int | None = None
     """The port of the reader endpoint; by default the one after the writer endpoint's."""
+    reserved_ports: tuple[int, ...] = ()
+    """Ports that the command needs later, so that a new fleet must not choose them for itself."""
     readers: int | None = None
     """The minimum number of readers."""
     capacity: CapacityRange | None = None

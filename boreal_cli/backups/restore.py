@@ -232,12 +232,12 @@ def _start_fleet(
         return bring_up(UpOptions(data_dir=data_dir), reporter)
     reporter.notice(f"starting a new fleet in {data_dir}, with an empty first cluster")
     port, reader_port = cluster.POSTGRES_PORT, None
+    asked = (options.port, options.port + 1) if options.port else ()
     if options.port or not ports.is_free(port):
-        port, reader_port = ports.free_ports(2, avoid=[options.port or 0, (options.port or 0) + 1])
+        port, reader_port = ports.free_ports(2, avoid=asked)
     engine = backup.spec.engine or POSTGRES  # the other engine need not be downloaded
     up = UpOptions(data_dir=data_dir, engine=engine, postgres_port=port, reader_port=reader_port)
-    with ports.reserved(options.port):
-        return bring_up(up, reporter)
+    return bring_up(replace(up, reserved_ports=asked), reporter)
 
 
 def _restore(

@@ -25,7 +25,6 @@ import psycopg
 import pytest
 
 from boreal.client.backups import restore_spec
-from boreal.local import ports
 from boreal.local.processes import LocalProcesses
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.replicator_pb2 import Backup
@@ -49,6 +48,7 @@ from tests.e2e.local import LocalCluster, fleet_directory, local_cluster
 from tests.e2e.mysql.cluster import MysqlCluster
 from tests.e2e.roles import ask_control
 from tests.support.incidents import fleet_logs
+from tests.support.ports import narrow_range
 from tests.support.seeds import sample
 from tests.support.waiting import until
 
@@ -273,20 +273,13 @@ def test_no_fleet_is_started_without_the_key(lost):
 @pytest.mark.long
 def test_the_new_fleet_leaves_the_port_to_the_restored_cluster(lost, monkeypatch):
     """The range is so narrow that the fleet's own processes take most of its ports."""
-    first, count = until(lambda: _adjacent_free_ports(56), "a range of free ports")
-    port = first + count // 2
-    monkeypatch.setenv(ports.PORTS_VARIABLE, f"{first}-{first + count - 1}")
+    port = narrow_range(monkeypatch, 56)
     with fleet_directory() as directory:
         fleet = LocalCluster(directory)
         fleet.boreal("restore", "back", *lost.access, "--snapshot=kept", f"--port={port}")
         back = cluster_of(fleet, "back")
         assert back.config.postgres_port == port
         assert back.query("table words") == [("zebrafinch",)]
-
-
-def _adjacent_free_ports(count):
-    found = ports.free_ports(count)
-    return (found[0], count) if found[-1] - found[0] == count - 1 else None
 
 
 def test_a_snapshot_is_restored_under_the_new_fleets_key(lost, new_fleet):

@@ -182,7 +182,7 @@ def test_a_taken_port_is_not_free(taken: int) -> None:
 def test_a_reserved_port_is_not_chosen_and_takes_no_client(monkeypatch):
     (port,) = ports.free_ports(1, free=_never_used)
     monkeypatch.setenv(ports.PORTS_VARIABLE, f"{port}-{port}")
-    with ports.reserved(port), ports.reserved(port), ports.reserved(None):
+    with ports.reserved(port, None, port):
         assert not ports.accepts(port)
         with pytest.raises(BadUsage, match="free ports"):
             ports.free_ports(1)
