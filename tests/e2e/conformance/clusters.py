@@ -118,6 +118,7 @@ class Clusters:
             cluster = self._created[name] = kind(self.rds, name)
             if readers:
                 cluster.wait_for_reader()
+        assert isinstance(self._created[name], kind), f"another test has taken the name {name}"
         return self._created[name]
 
     def _create(self, name, like_aurora, readers, parameters):

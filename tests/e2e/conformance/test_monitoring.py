@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import psycopg
 import pytest
 
 _TLS = """select current_setting('ssl'), ssl, version, cipher is not null, bits >= 128,
@@ -22,10 +23,15 @@ def test_a_session_shows_its_tls(server):
     for options, expected in (
         ({}, ("on", True, "TLSv1.3", True, True, True)),
         ({"ssl_max_protocol_version": "TLSv1.2"}, ("on", True, "TLSv1.2", True, True, True)),
-        ({"sslmode": "disable"}, ("on", False, None, False, None, True)),
     ):
         with cluster.connect(reader=reader, **options) as session:
             assert session.execute(_TLS).fetchone() == expected
+    if reader and cluster.major >= 17:  # with --like-aurora, these versions require TLS
+        with pytest.raises(psycopg.OperationalError, match="force_ssl is on"):
+            cluster.connect(reader=reader, sslmode="disable")
+    else:
+        with cluster.connect(reader=reader, sslmode="disable") as session:
+            assert session.execute(_TLS).fetchone() == ("on", False, None, False, None, True)
 
 
 def test_every_statistics_function_can_be_called(server):

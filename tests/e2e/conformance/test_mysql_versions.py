@@ -83,7 +83,7 @@ def test_a_switchover_exchanges_the_versions(clusters):
         binlog = {"ParameterName": "binlog_format", "ParameterValue": "ROW"}
         parameters = [binlog | {"ApplyMethod": "pending-reboot"}]
         rds.modify_db_cluster_parameter_group(**group, Parameters=parameters)
-    blue = clusters.mysql("blue", like_aurora=True, **groups["8.0"])
+    blue = clusters.mysql("of-80", like_aurora=True, **groups["8.0"])
     made = rds.create_blue_green_deployment(
         BlueGreenDeploymentName="to-84",
         Source=blue.described["DBClusterArn"],
@@ -98,9 +98,9 @@ def test_a_switchover_exchanges_the_versions(clusters):
     until(lambda: reached("SWITCHOVER_COMPLETED"), "the switchover")
 
     assert blue.query(f"{VERSIONS} from dual where not exists (table c)") == OF_84
-    until(lambda: "blue-old1" in calls.names(rds), "the former cluster's name")
-    versions = [calls.available(rds, each)["EngineVersion"] for each in ("blue", "blue-old1")]
+    until(lambda: "of-80-old1" in calls.names(rds), "the former cluster's name")
+    versions = [calls.available(rds, each)["EngineVersion"] for each in ("of-80", "of-80-old1")]
     assert versions == [VERSION_84, blue.described["EngineVersion"]]
     rds.delete_blue_green_deployment(**given)
-    for name in ("blue-old1", "blue"):
+    for name in ("of-80-old1", "of-80"):
         calls.deleted(rds, name)
