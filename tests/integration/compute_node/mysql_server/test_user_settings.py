@@ -14,6 +14,7 @@ from aws_api.engines.no_effect import FIXED_IN_MYSQL
 from boreal.engines.formulas import is_formula
 from boreal.engines.mysql.parameters import OF_THE_AGENT, OF_THE_PLUGIN, PARAMETERS
 from boreal.errors import BadUsage
+from boreal.model import name_case
 from boreal.model.capacity import CapacityRange
 from boreal.model.instance_size import Size, write_size
 from compute_node.engines.mysql.server import query_logs
@@ -171,6 +172,7 @@ async def test_the_server_starts_and_serves_with_every_bound(server, end):
         if (each.kind != "string" or each.choices) and each.name not in OF_THE_PLUGIN
         if not (end and each.name.startswith("performance_schema_"))  # they would take gigabytes
     }
+    del ends[name_case.SETTING]  # an instance takes it from the volume
     settings = UserSettings(server.config)
     settings.take(ends | {"innodb_buffer_pool_size": "16M"})
     try:
