@@ -139,7 +139,7 @@ class AutoScaling:
 
     def _describe_targets(self, parameters: Parameters) -> Result:
         found = [describe.scalable_target(each) for each in self._selected(parameters)]
-        return _page("ScalableTargets", found, parameters)
+        return _page("ScalableTargets", found, paging.by("ResourceId"), parameters)
 
     def _describe_activities(self, parameters: Parameters) -> Result:
         found = [
@@ -148,8 +148,10 @@ class AutoScaling:
             for each in self._store.activities(target)
             if parameters.get("IncludeNotScaledActivities") or not each.not_scaled
         ]
-        found.sort(key=lambda each: -each.started_at)
-        return _page("ScalingActivities", [*map(describe.scaling_activity, found)], parameters)
+        shown = [*map(describe.scaling_activity, found)]
+        return _page(
+            "ScalingActivities", shown, lambda each: (-each["StartTime"].timestamp(),), parameters
+        )
 
     # --- policies --------------------------------------------------------------------------------
 
@@ -202,7 +204,7 @@ class AutoScaling:
             for each in self._store.policies(target)
             if each.policy_name in (parameters.get("PolicyNames") or [each.policy_name])
         ]
-        return _page("ScalingPolicies", found, parameters)
+        return _page("ScalingPolicies", found, paging.by("ResourceId", "PolicyName"), parameters)
 
     # --- tags ------------------------------------------------------------------------------------
 
@@ -243,10 +245,15 @@ def _scalable_cluster(inventory: Inventory, resource_id: str) -> Cluster:
     return cluster
 
 
-def _page(key: str, found: Sequence[Result], parameters: Parameters) -> Result:
+def _page(
+    member: str,
+    found: Sequence[Result],
+    key: Callable[[Result], paging.Key],
+    parameters: Parameters,
+) -> Result:
     most = parameters.get("MaxResults", _LISTED_AT_ONCE)
     if most < 1:
         raise invalid("MaxResults must be at least 1.")
     token, code = parameters.get("NextToken"), "InvalidNextTokenException"
-    shown, token = paging.page(found, token, min(most, _LISTED_AT_ONCE), code)
-    return {key: shown, "NextToken": token}
+    shown, token = paging.page(found, key, token, min(most, _LISTED_AT_ONCE), code)
+    return {member: shown, "NextToken": token}

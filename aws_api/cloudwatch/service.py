@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
+from itertools import chain, groupby
+from operator import itemgetter
 from typing import Any, Final
 
 from aws_api import paging
@@ -75,7 +77,11 @@ class CloudWatch:
         )
         found = [each for each in listed if _has(each, parameters.get("Dimensions", ()))]
         page, token = paging.page(
-            found, parameters.get("NextToken"), _LISTED_AT_ONCE, "InvalidParameterValue"
+            found,
+            lambda each: (each.namespace, each.name, *chain(*each.dimensions, [""])),
+            parameters.get("NextToken"),
+            _LISTED_AT_ONCE,
+            "InvalidParameterValue",
         )
         linked = parameters.get("IncludeLinkedAccounts")
         return {
@@ -88,7 +94,6 @@ class CloudWatch:
         most = min(parameters.get("MaxDatapoints", _MAX_DATA_POINTS), _MAX_DATA_POINTS)
         if most < 1:
             raise invalid("MaxDatapoints must be at least 1.")
-        skipped = paging.position(parameters.get("NextToken"), "InvalidNextToken")
         found = await queries.evaluate(
             self._store,
             parameters["MetricDataQueries"],
@@ -96,12 +101,8 @@ class CloudWatch:
             region=self._region,
         )
         descending = parameters.get("ScanBy") != "TimestampAscending"
-        more = sum(len(each.points) for each in found) > skipped + most
-        return {
-            "MetricDataResults": _page(found, skipped, most, descending=descending),
-            "NextToken": str(skipped + most) if more else None,
-            "Messages": [],
-        }
+        results, token = _page(found, parameters.get("NextToken"), most, descending=descending)
+        return {"MetricDataResults": results, "NextToken": token, "Messages": []}
 
     async def _get_statistics(self, parameters: Parameters) -> dict[str, Any]:
         plain = parameters.get("Statistics", ())
@@ -161,24 +162,29 @@ def _described(metric: Metric) -> dict[str, Any]:
 
 
 def _page(
-    found: Sequence[Series], skipped: int, most: int, *, descending: bool
-) -> list[dict[str, Any]]:
-    """One page of GetMetricData's results: up to `most` points after the first `skipped`, counted
-    across all series.
+    found: Sequence[Series], token: str | None, most: int, *, descending: bool
+) -> tuple[list[dict[str, Any]], str | None]:
+    """One page of GetMetricData's results, with up to `most` points of all series together, and the
+    next page's token.
     """
-    results, before = [], 0
-    for series in found:
-        times = sorted(series.points, reverse=descending)
-        start, end = max(0, skipped - before), max(0, skipped + most - before)
-        before += len(times)
-        if times[start:end] or not (times or skipped):
+    sign = -1 if descending else 1
+    points = [(number, at) for number, series in enumerate(found) for at in series.points]
+    shown, following = paging.page(
+        points, lambda point: (point[0], sign * point[1]), token, most, "InvalidNextToken"
+    )
+    paged = {number: [at for _, at in its] for number, its in groupby(shown, itemgetter(0))}
+    results = []
+    for number, series in enumerate(found):
+        times = paged.get(number, [])
+        if times or not (series.points or token):
+            is_partial = bool(times) and times[-1] != (min if descending else max)(series.points)
             results.append(
                 {
                     "Id": series.id,
                     "Label": series.label,
-                    "Timestamps": [datetime.fromtimestamp(x, UTC) for x in times[start:end]],
-                    "Values": [series.points[each] for each in times[start:end]],
-                    "StatusCode": "PartialData" if end < len(times) else "Complete",
+                    "Timestamps": [datetime.fromtimestamp(each, UTC) for each in times],
+                    "Values": [series.points[each] for each in times],
+                    "StatusCode": "PartialData" if is_partial else "Complete",
                 }
             )
-    return results
+    return results, following

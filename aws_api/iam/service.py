@@ -6,8 +6,10 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final
 
+from aws_api import paging
 from aws_api.iam import (
     access_keys,
+    builtin,
     identities,
     managed_policies,
     permissions,
@@ -18,7 +20,6 @@ from aws_api.iam import (
 from aws_api.iam.directory import Directory, Parameters, Result
 from aws_api.iam.entities import IDENTITIES, IamGroup, IamPolicy, IamRole, IamUser
 from aws_api.iam.principals import Principal
-from aws_api.paging import position
 from aws_api.wire.errors import AwsError
 from aws_api.wire.model import service
 from aws_api.wire.signature import Caller
@@ -152,15 +153,31 @@ def _result_members(operation: str) -> Mapping[str, Any]:
 
 
 def _page(result: Result, parameters: Parameters) -> Result:
-    """Cut one page from a result by MaxItems and Marker, treating all its lists as one.
+    """Cut one page from a result by MaxItems and Marker, treating all its lists as one."""
+    names = [name for name, value in result.items() if isinstance(value, list)]
+    shown, marker = paging.page(
+        [(name, entry) for name in names for entry in result[name]],
+        lambda each: (names.index(each[0]), *_sort_key(*each)),
+        parameters.get("Marker"),
+        parameters.get("MaxItems", _PAGE_SIZE),
+        "InvalidInputException",
+    )
+    lists = {name: [entry for its, entry in shown if its == name] for name in names}
+    return {**result, **lists, "IsTruncated": marker is not None, "Marker": marker}
 
-    A Marker is the number of entries to skip.
-    """
-    start = position(parameters.get("Marker"), "InvalidInputException")
-    page, before = dict(result), 0
-    end = start + parameters.get("MaxItems", _PAGE_SIZE)
-    for name, entries in result.items():
-        if isinstance(entries, list):
-            page[name] = entries[max(start - before, 0) : max(end - before, 0)]
-            before += len(entries)
-    return {**page, "IsTruncated": end < before, "Marker": str(end) if end < before else None}
+
+def _sort_key(name: str, entry: Any) -> paging.Key:
+    """The sort key of an entry of the list `name`. It is short: a Marker has 320 characters."""
+    match name:
+        case "EvaluationResults":
+            return paging.as_given(entry)
+        case "PolicyNames" | "Tags":
+            return (entry["Key"] if name == "Tags" else entry,)
+        case "AccessKeyMetadata":
+            return paging.by("CreateDate", "AccessKeyId")(entry)
+        case "Versions":
+            return (-int(entry["VersionId"].removeprefix("v")),)
+        case "Policies" | "AttachedPolicies":
+            is_builtin = entry.get("Arn", entry.get("PolicyArn")) in builtin.BY_ARN
+            return (is_builtin, entry["PolicyName"].lower())
+    return ((entry.get("UserName") or entry.get("GroupName") or entry["RoleName"]).lower(),)

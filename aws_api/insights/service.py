@@ -118,7 +118,9 @@ def _without_samples(identifier: str, instance: Instance | None, *, needed: bool
 
 def _page(result: Result, member: str, parameters: Parameters) -> Result:
     most = parameters.get("MaxResults") or len(result[member])
-    entries, token = paging.page(result[member], parameters.get("NextToken"), most, INVALID)
+    entries, token = paging.page(
+        result[member], paging.as_given, parameters.get("NextToken"), most, INVALID
+    )
     return {**result, member: entries, "NextToken": token}
 
 

@@ -79,7 +79,9 @@ class CloudWatchLogs:
         return names.arn(self._region, "log-group", group.name, service="logs")
 
     def _describe_groups(self, tables: Tables, parameters: Parameters) -> Result:
-        page, token = _paged(_chosen_groups(tables.group_names(), parameters), parameters)
+        page, token = _paged(
+            _chosen_groups(tables.group_names(), parameters), lambda name: (name,), parameters
+        )
         shown = [
             {
                 "logGroupName": group.name,
@@ -102,8 +104,14 @@ class CloudWatchLogs:
         prefix = parameters.get("logStreamNamePrefix", "")
         if prefix and order != "LogStreamName":
             raise invalid("Cannot order by LastEventTime with a logStreamNamePrefix.")
-        found = [each for each in tables.streams(group, order) if each.name.startswith(prefix)]
-        page, token = _paged(found[::-1] if parameters.get("descending") else found, parameters)
+        found = [each for each in tables.streams(group) if each.name.startswith(prefix)]
+        page, token = _paged(
+            found,
+            lambda each: (
+                (each.name,) if order == "LogStreamName" else (each.last_ms or 0, each.name)
+            ),
+            parameters,
+        )
         shown = [
             {
                 "logStreamName": stream.name,
@@ -134,9 +142,18 @@ def _chosen_groups(found: list[str], parameters: Parameters) -> list[str]:
     return [name for name in found if name.startswith(prefix) and part in name]
 
 
-def _paged(found: Sequence[_T], parameters: Parameters) -> tuple[Sequence[_T], str | None]:
+def _paged(
+    found: Sequence[_T], key: Callable[[_T], paging.Key], parameters: Parameters
+) -> tuple[Sequence[_T], str | None]:
     most = parameters.get("limit", _PAGE_SIZE)
-    return paging.page(found, parameters.get("nextToken"), most, "InvalidParameterException")
+    return paging.page(
+        found,
+        key,
+        parameters.get("nextToken"),
+        most,
+        "InvalidParameterException",
+        descending=parameters.get("descending", False),
+    )
 
 
 def _create_group(tables: Tables, parameters: Parameters) -> None:

@@ -40,7 +40,6 @@ EVENT_OVERHEAD_BYTES: Final = 26
 DAY_MS: Final = 86_400_000
 _EVICTION_STEPS: Final = 256
 """The size of an eviction step, as a divisor: one step frees 1/256 of the file's limit."""
-_STREAM_ORDERS: Final = {"LogStreamName": "name", "LastEventTime": "last_ms"}
 
 
 class Event(NamedTuple):
@@ -148,9 +147,9 @@ class Tables:
 
     # --- streams ---------------------------------------------------------------------------------
 
-    def streams(self, group: Group, order: str = "LogStreamName") -> list[Stream]:
-        """A group's streams, ascending by `order`, which is an `orderBy` of DescribeLogStreams."""
-        query = f"select * from streams where group_id = ? order by {_STREAM_ORDERS[order]}, name"  # noqa: S608
+    def streams(self, group: Group) -> list[Stream]:
+        """A group's streams, sorted by name."""
+        query = "select * from streams where group_id = ? order by name"
         return [Stream(*row) for row in self.connection.execute(query, (group.id,))]
 
     def find_stream(self, group: Group, name: str) -> Stream | None:

@@ -124,7 +124,7 @@ async def download(context: RdsContext, parameters: Parameters) -> Result:
         message = f"There is no log file {name}; there is {', '.join(known)}."
         raise AwsError("DBLogFileNotFoundFault", message)
     marker, lines = parameters.get("Marker"), parameters.get("NumberOfLines")
-    start = paging.position(marker, "InvalidParameterValue") if marker or not lines else None
+    start = paging.number(marker, "InvalidParameterValue") if marker or not lines else None
     portion = await _read(context, instance, name, start)
     content, length = portion.content, len(portion.content)
     if lines:

@@ -1,4 +1,4 @@
-"""The service `rds`: dispatch, pagination, and the mapping of Boreal's errors to AWS's."""
+"""The service `rds`: dispatch, and the mapping of Boreal's errors to AWS's."""
 
 from __future__ import annotations
 
@@ -29,6 +29,7 @@ from aws_api.rds import (
 from aws_api.rds.context import Handler, RdsContext
 from aws_api.rds.global_database import calls as global_calls
 from aws_api.rds.global_database import role_changes
+from aws_api.rds.pages import one_page
 from aws_api.rds.parameter_groups import CLUSTER, INSTANCE, ParameterGroups
 from aws_api.rds.refusals import OF_ANY_REGION, OUTSIDE, require_own_region
 from aws_api.rds.standalone import calls as standalone
@@ -123,7 +124,6 @@ _REMEDIES: Final = {
     "RestoreDBClusterFromS3": OUTSIDE,
     "RestoreDBInstanceFromS3": OUTSIDE,
 }
-_MARKER_DIGITS: Final = 9
 _OVER_QUOTA: Final = {CLUSTERS: "DBClusterQuotaExceededFault", SNAPSHOTS: "SnapshotQuotaExceeded"}
 
 
@@ -151,7 +151,7 @@ async def handle(
         if is_arn and name != OF_ANY_REGION.get(operation):
             require_own_region(context, value, "InvalidParameterValue")
     try:
-        return _page(await handler(context, parameters), parameters)
+        return one_page(await handler(context, parameters), parameters)
     except (Unreachable, UnknownOutcome, RecoveryNeeded) as error:
         message = f"The control plane does not answer: {error.message}"
         raise AwsError("ServiceUnavailable", message, status=503) from error
@@ -160,19 +160,3 @@ async def handle(
     except BorealError as error:
         codes = (code for kind, code in _OVER_QUOTA.items() if kind in error.details)
         raise AwsError(next(codes, "InvalidParameterValue"), error.message) from error
-
-
-def _page(answer: dict[str, Any], parameters: Mapping[str, Any]) -> dict[str, Any]:
-    """Apply MaxRecords and Marker to the response's list. A marker is a number of entries."""
-    if "EngineDefaults" in answer:  # it has the list and the marker
-        return {"EngineDefaults": _page(answer["EngineDefaults"], parameters)}
-    lists = [key for key, value in answer.items() if isinstance(value, list)]
-    if not {"MaxRecords", "Marker"} & parameters.keys() or len(lists) != 1:
-        return answer
-    marker = parameters.get("Marker", "0")
-    if not marker.isdecimal() or len(marker) > _MARKER_DIGITS:
-        raise AwsError("InvalidParameterValue", f"Invalid marker: {marker}")
-    start, most = int(marker), parameters.get("MaxRecords", 100)
-    (key,) = lists
-    page = {**answer, key: answer[key][start : start + most]}
-    return page if start + most >= len(answer[key]) else {**page, "Marker": str(start + most)}

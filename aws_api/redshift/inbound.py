@@ -102,7 +102,9 @@ async def _describe_inbound(context: RdsContext, parameters: Parameters) -> Resu
         raise AwsError("IntegrationNotFoundFault", message)
     if not 1 <= (most := parameters.get("MaxRecords", _PAGE_SIZE)) <= _PAGE_SIZE:
         raise AwsError("InvalidParameterValue", f"MaxRecords is from 1 to {_PAGE_SIZE}.")
-    page, marker = paging.page(found, parameters.get("Marker"), most, "InvalidParameterValue")
+    page, marker = paging.page(
+        found, paging.by("IntegrationArn"), parameters.get("Marker"), most, "InvalidParameterValue"
+    )
     return {"InboundIntegrations": page, "Marker": marker}
 
 

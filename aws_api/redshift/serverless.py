@@ -222,7 +222,13 @@ class RedshiftServerless:
         self, key: str, found: Sequence[Namespace | Workgroup], parameters: Parameters
     ) -> Result:
         most = parameters.get("maxResults", _PAGE_SIZE)
-        page, token = paging.page(found, parameters.get("nextToken"), most, "ValidationException")
+        page, token = paging.page(
+            found,
+            lambda each: (each.name,),
+            parameters.get("nextToken"),
+            most,
+            "ValidationException",
+        )
         return {key: [self._shown(each) for each in page], "nextToken": token}
 
     def _shown(self, resource: Namespace | Workgroup) -> Result:

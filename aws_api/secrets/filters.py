@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
+from aws_api.paging import Key
 from aws_api.records import Secret
 from aws_api.wire.errors import AwsError
 
@@ -21,7 +22,7 @@ _ORDERS: Final[Mapping[str, Callable[[Secret], Any]]] = {
 
 
 def select(secrets: Sequence[Secret], region: str, parameters: Mapping[str, Any]) -> list[Secret]:
-    """Return the secrets that pass all `Filters`, sorted as requested. Raises AwsError."""
+    """Return the secrets that pass all `Filters`. Raises AwsError."""
     filters = parameters.get("Filters", ())
     for each in filters:
         if "Key" not in each:
@@ -30,11 +31,15 @@ def select(secrets: Sequence[Secret], region: str, parameters: Mapping[str, Any]
             raise AwsError(
                 "InvalidParameterException", f"Invalid filter values for key: {each['Key']}"
             )
+    return [secret for secret in secrets if all(_passes(secret, region, each) for each in filters)]
+
+
+def sort_key(parameters: Mapping[str, Any]) -> Callable[[Secret], Key]:
+    """The sort key that `SortBy` asks for. Raises AwsError."""
     order = parameters.get("SortBy", "created-date")
     if order not in _ORDERS:
         raise AwsError("InvalidParameterException", f"Boreal does not know the {order} of secrets.")
-    found = [secret for secret in secrets if all(_passes(secret, region, each) for each in filters)]
-    return sorted(found, key=_ORDERS[order], reverse=parameters.get("SortOrder") == "desc")
+    return lambda secret: (_ORDERS[order](secret), secret.name)
 
 
 def _passes(secret: Secret, region: str, asked: Mapping[str, Any]) -> bool:

@@ -12,7 +12,7 @@ from dataclasses import replace
 from datetime import timedelta
 from typing import Any, Final, TypeVar
 
-from aws_api import tags
+from aws_api import paging, tags
 from aws_api.rds import master_user
 from aws_api.rds.context import Parameters, RdsContext
 from aws_api.rds.describe import at
@@ -170,7 +170,7 @@ class SecretsManager:
         deleted = parameters.get("IncludePlannedDeletion", False)
         there = [each for each in self._records.every(Secret) if deleted or not each.deleted_at]
         found = filters.select(there, self._context.region, parameters)
-        return _paged(found, parameters, most)
+        return _paged(found, filters.sort_key(parameters), parameters, most)
 
     async def _list(self, parameters: Parameters) -> dict[str, Any]:
         found, more = self._page(parameters, _PAGE_SIZE)
@@ -193,7 +193,7 @@ class SecretsManager:
             for name, each in secret.versions.items()
             if each["stages"] or old
         ]
-        page, more = _paged(versions, parameters, _PAGE_SIZE)
+        page, more = _paged(versions, paging.by("CreatedDate", "VersionId"), parameters, _PAGE_SIZE)
         return {"ARN": secret.arn, "Name": secret.name, "Versions": page, **more}
 
     # --- writing ---------------------------------------------------------------------------------
@@ -399,13 +399,19 @@ class SecretsManager:
         return {"RandomPassword": "".join(letters)}
 
 
-def _paged(found: list[_T], parameters: Parameters, most: int) -> tuple[list[_T], dict[str, str]]:
+def _paged(
+    found: list[_T], key: Callable[[_T], paging.Key], parameters: Parameters, most: int
+) -> tuple[list[_T], dict[str, str]]:
     """Cut one page from a list, with the next page's token. The model keeps MaxResults above 0."""
-    token = parameters.get("NextToken", "0") or "0"
-    if not token.isdecimal():
-        raise AwsError("InvalidNextTokenException", "The NextToken value is invalid.")
-    end = int(token) + parameters.get("MaxResults", most)
-    return found[int(token) : end], {"NextToken": str(end)} if end < len(found) else {}
+    shown, token = paging.page(
+        found,
+        key,
+        parameters.get("NextToken"),
+        parameters.get("MaxResults", most),
+        "InvalidNextTokenException",
+        descending=parameters.get("SortOrder") == "desc",
+    )
+    return shown, {"NextToken": token} if token else {}
 
 
 def _value(secret: Secret, parameters: Parameters) -> dict[str, Any]:

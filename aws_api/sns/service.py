@@ -142,7 +142,11 @@ class Sns:
 
     async def _list(self, parameters: Parameters) -> Result:
         found, token = page(
-            self._records.every(Topic), parameters.get("NextToken"), MAX_TOPICS, "InvalidParameter"
+            self._records.every(Topic),
+            lambda topic: (topic.name,),
+            parameters.get("NextToken"),
+            MAX_TOPICS,
+            "InvalidParameter",
         )
         return {"Topics": [{"TopicArn": each.name} for each in found], "NextToken": token}
 

@@ -140,7 +140,11 @@ class Subscriptions:
         if topic := parameters.get("TopicArn"):
             find_topic(self._records, topic)
         found, token = page(
-            self.every(topic), parameters.get("NextToken"), _LISTED_AT_ONCE, "InvalidParameter"
+            self.every(topic),
+            lambda each: (each.name,),
+            parameters.get("NextToken"),
+            _LISTED_AT_ONCE,
+            "InvalidParameter",
         )
         return {"Subscriptions": [_summary(each) for each in found], "NextToken": token}
 

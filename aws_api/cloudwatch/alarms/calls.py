@@ -16,7 +16,7 @@ from aws_api.cloudwatch.alarms.model import ACTIONS, Alarm, Status, alarm_of
 from aws_api.cloudwatch.alarms.monitor import Monitor
 from aws_api.cloudwatch.model import dimensions_of, invalid
 from aws_api.cloudwatch.service import Operation, Parameters
-from aws_api.paging import page, position
+from aws_api.paging import by, number, page
 from aws_api.sqlite_file import SqliteFile
 from aws_api.wire.errors import AwsError
 
@@ -73,7 +73,7 @@ class AlarmCalls:
         state = parameters.get("StateValue")
         found = [x for x in await self._described(listed) if state in {None, x["StateValue"]}]
         most = parameters.get("MaxRecords", _LISTED_AT_ONCE)
-        shown, token = page(found, parameters.get("NextToken"), most, _BAD_PAGE)
+        shown, token = page(found, by("AlarmName"), parameters.get("NextToken"), most, _BAD_PAGE)
         return {"MetricAlarms": shown, "CompositeAlarms": [], "NextToken": token}
 
     async def _describe_for_metric(self, parameters: Parameters) -> Result:
@@ -97,7 +97,7 @@ class AlarmCalls:
             since=parameters["StartDate"].timestamp() if "StartDate" in parameters else 0,
             until=parameters["EndDate"].timestamp() if "EndDate" in parameters else math.inf,
             ascending=parameters.get("ScanBy") == "TimestampAscending",
-            after=position(parameters.get("NextToken"), _BAD_PAGE) or None,
+            after=number(parameters.get("NextToken"), _BAD_PAGE) or None,
             most=most + 1,
         )
         found = list((await self._file.run(partial(history.select, wanted=wanted))).items())

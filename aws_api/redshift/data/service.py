@@ -28,6 +28,7 @@ from boreal.rpc.generated.warehouse_query_pb2_grpc import QueriesStub
 _Parameters = Mapping[str, Any]
 _INVALID: Final = "ValidationException"
 _MAX_SQL_BYTES: Final = 100 * 1024
+_ALL_OBJECTS: Final = 2**32 - 1
 _LIST_S: Final = 30.0
 _CANCEL_WAIT_S: Final = 10.0
 _NO_SESSIONS: Final = "Boreal has no sessions. Use BatchExecuteStatement for a transaction."
@@ -143,13 +144,16 @@ class RedshiftData:
         await _wait(statement, parameters.get("WaitTimeSeconds", 0))
         part = statement.parts[index or 0]
         columns, pages = _result_of(part, parameters["Id"])
-        number = paging.position(parameters.get("NextToken"), _INVALID)
-        if number >= len(pages):
+        numbers, token = paging.page(
+            range(len(pages)), lambda number: (number,), parameters.get("NextToken"), 1, _INVALID
+        )
+        if not numbers:
             raise AwsError(_INVALID, "The pagination token is invalid.")
+        (number,) = numbers
         answer = {
             "ColumnMetadata": [views.column_metadata(column) for column in columns],
             "TotalNumRows": part.rows,
-            "NextToken": str(number + 1) if number + 1 < len(pages) else None,
+            "NextToken": token,
         }
         if form == "JSON":
             return answer | {"Records": views.records(columns, pages[number])}
@@ -157,17 +161,13 @@ class RedshiftData:
         return answer | {"Records": [{"CSVRecords": text}], "ResultFormat": form}
 
     async def _list_statements(self, parameters: _Parameters, caller: Caller) -> _Parameters:
-        """Handle ListStatements. A token is a statement's number, so newer ones do not shift
-        pages.
-        """
-        before = paging.position(parameters.get("NextToken"), _INVALID)
+        """Handle ListStatements: list the caller's statements, newest first."""
         workgroup = self._target(parameters)[0] if "WorkgroupName" in parameters else None
         owner, status = self._owner(caller), parameters.get("Status", "FINISHED")
         found = [
             each
             for each in self._statements.newest_first()
             if each.owner == owner
-            and (not before or each.number < before)
             and status in ("ALL", each.status)
             and workgroup in (None, each.workgroup)
             and parameters.get("Database") in (None, each.database)
@@ -175,8 +175,10 @@ class RedshiftData:
                 parameters.get("StatementName", "")
             )
         ]
-        page = found[: parameters.get("MaxResults") or 100]
-        token = str(page[-1].number) if len(page) < len(found) else None
+        most = parameters.get("MaxResults") or 100
+        page, token = paging.page(
+            found, lambda each: (-each.number,), parameters.get("NextToken"), most, _INVALID
+        )
         return {"Statements": [views.listed(each) for each in page], "NextToken": token}
 
     async def _list_databases(self, parameters: _Parameters, caller: Caller) -> _Parameters:
@@ -225,8 +227,7 @@ class RedshiftData:
         """List one page of the warehouse's objects, such as tables, with the next page's token."""
         most = parameters.get("MaxResults") or 1000
         request.target.CopyFrom(self._target(parameters)[1])
-        request.offset = paging.position(parameters.get("NextToken"), _INVALID)
-        request.limit = most + 1
+        request.limit = _ALL_OBJECTS
         try:
             async with self._context.warehouse.channel("ListObjects") as channel:
                 listed = await QueriesStub(channel).ListObjects(
@@ -235,8 +236,13 @@ class RedshiftData:
         except BorealError as error:
             code = _INVALID if isinstance(error, BadUsage) else "DatabaseConnectionException"
             raise AwsError(code, error.message) from error
-        token = str(request.offset + most) if len(listed.objects) > most else None
-        return listed.objects[:most], token
+        return paging.page(
+            listed.objects,
+            lambda each: (each.database, each.schema, each.table),
+            parameters.get("NextToken"),
+            most,
+            _INVALID,
+        )
 
     def _target(self, parameters: _Parameters) -> tuple[str, pb.QueryTarget]:
         """The workgroup's name, and the namespace and database that a call's queries go to."""

@@ -74,7 +74,8 @@ def test_names_quota_filters_and_pages(rds, valid):
         found = rds("DescribeIntegrations", **parameters)["Integrations"]
         return [each["IntegrationName"] for each in found]
 
-    assert names(MaxRecords=2, Marker="3") == ["i3", "i4"]
+    marker = rds("DescribeIntegrations", MaxRecords=3)["Marker"]
+    assert names(MaxRecords=2, Marker=marker) == ["i3", "i4"]
     assert names(Filters=[{"Name": "target-arn", "Values": [valid["TargetArn"]]}]) == ["i0"]
     assert len(names(Filters=[{"Name": "source-arn", "Values": [valid["SourceArn"]]}])) == 5
     assert names(Filters=[{"Name": "status", "Values": ["active"]}]) == []
