@@ -12,7 +12,7 @@ from boreal.testing.template import DROP_WAIT_S, TEMPLATE, with_database
 
 _LOG_SEQUENCES: Final = """
     SELECT setval(oid, pg_sequence_last_value(oid)) FROM pg_class
-    WHERE CASE WHEN relkind = 'S' AND relpersistence = 'p'
+    WHERE CASE WHEN relkind = 'S' AND relpersistence <> 't'
         THEN has_sequence_privilege(oid, 'UPDATE') AND has_sequence_privilege(oid, 'SELECT, USAGE')
     END"""
 """SQL that logs each sequence's exact value. Otherwise the WAL has it up to 32 values ahead, and a

@@ -67,9 +67,7 @@ class InstanceView:
     takes_clients: bool
     """Whether the instance accepts clients. A reader does so once it has caught up."""
     pausing: bool = False
-    """Whether the instance is about to be stopped for a pause. It is not promoted then, since a
-    promotion that the stop interrupts empties unlogged tables.
-    """
+    """Whether the instance is about to be stopped for a pause. It is not promoted then."""
     cut_off: bool = False
     """Whether the instance reports that fewer than a write quorum of storage nodes answer it."""
     slowdown: float = 1.0

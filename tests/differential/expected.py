@@ -75,11 +75,8 @@ LIKE_AURORA = Refusal(
     Remedy.ENABLE_LOGICAL_REPLICATION,
 )
 
-EMPTY_UNLOGGED_TABLES = frozenset(
-    {"clone", "snapshot", "restore", "backtrack", "archive-restore", "sweep"}
-    | {"stock-import", "rds-migration", "region-switchover"}
-)
-"""These carry only what the WAL has. A kill empties unlogged tables too, as on stock."""
+WITHOUT_UNLOGGED_ROWS = frozenset({"stock-import", "rds-migration"})
+"""These copy a stock server's WAL, which lacks those rows."""
 
 
 def find_refusal(operation, message, *, migrated, like_aurora=False):

@@ -13,7 +13,7 @@ from tests.differential import comparison, oracle
 from tests.differential.background import BackgroundWriter, Keeps
 from tests.differential.cluster import VERSION_3, Cluster
 from tests.differential.disturbances import disturbed
-from tests.differential.expected import EMPTY_UNLOGGED_TABLES, Remedy, find_refusal
+from tests.differential.expected import WITHOUT_UNLOGGED_ROWS, Remedy, find_refusal
 from tests.differential.fleets import DEPLOYMENTS, FAILURES, local_fleet
 from tests.differential.proxy import Proxy
 from tests.differential.scripts import GUEST, PASSWORD, Kind
@@ -280,6 +280,8 @@ class Run(ExitStack):
         revision = self._next_revision()
         expected = comparison.read_contents(self.oracle)
         self._compare_server("the writer", self.writer, expected)
+        if self.engine == POSTGRES:
+            reconnecting(self._compare_unlogged_table)
         reader = self.cluster.reader()
         until(lambda: _revision(reader) == revision, "the reader to catch up")
         self._compare_server("the reader", reader, expected)
@@ -319,17 +321,17 @@ class Run(ExitStack):
         expected = (expected or comparison.read_contents(self.oracle)) | self._assigned
         comparison.assert_same_contents(where, expected, reconnecting(read))
 
+    def _compare_unlogged_table(self):
+        """Only a writer can read it. A physical import cannot copy its rows, and says so."""
+        found = {"staging": self.writer.rows("table staging")}
+        if self.step.operation in WITHOUT_UNLOGGED_ROWS and not found["staging"]:
+            self.on_both("reset-unlogged")
+        expected = {"staging": self.oracle.rows("table staging")}
+        comparison.assert_same_contents("the writer", expected, found)
+
     def accept_differences(self):
-        """Counters may have skipped values, and unlogged tables may have been emptied."""
+        """Counters may have skipped values."""
         comparison.advance_counters(self.oracle, self.writer)
-        if self.engine == POSTGRES:
-            may_be_lost = self.step.kill or self.step.operation in EMPTY_UNLOGGED_TABLES
-            found = self.writer.rows("table staging")
-            if found or not may_be_lost:
-                expected = {"staging": self.oracle.rows("table staging")}
-                comparison.assert_same_contents("the writer", expected, {"staging": found})
-            else:
-                self.on_both("reset-unlogged")
 
     def _check_proxy(self):
         proxy, admitted = self.proxy, self.oracle.admits(GUEST, PASSWORD)

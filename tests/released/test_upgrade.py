@@ -16,7 +16,7 @@ import pytest
 from boreal.engines.downloads import cached_download
 from boreal.local.cluster import directory_of
 from boreal.system.cached_files import ensure_file
-from tests.e2e.clones import created
+from tests.e2e.clones import clone, created
 from tests.e2e.local import LocalCluster, fleet_directory
 from tests.e2e.mysql.cluster import MysqlCluster
 from tests.e2e.zero_etl.command import rows
@@ -27,7 +27,12 @@ from tests.support.services import only_if
 from tests.support.waiting import until
 from tests.support.wheels import compiled_wheel, uv
 
-RELEASES = {"formats-3-to-5": "c57796ae", "1.0.0": "265535c3", "1.1.0": "2ca057de"}
+RELEASES = {
+    "formats-3-to-5": "c57796ae",
+    "1.0.0": "265535c3",
+    "1.1.0": "2ca057de",
+    "1.2.0": "847477ee",
+}
 REPOSITORY = RELEASED.parents[1]
 POSTGRES_SUM = "select count(*), md5(string_agg(t::text, '' order by id)) from t"
 MYSQL_SUM = "select count(*), sum(crc32(concat(id, j))) from t"
@@ -103,6 +108,7 @@ def fill_databases(main):
         "create table t (id int primary key, j jsonb); create index on t using gin (j);"
         "insert into t select n, jsonb_build_array(md5(n::text)) from generate_series(1, 7000) n"
     )
+    main.query("create unlogged table scratch as select 7 as n")
     early = main.query(POSTGRES_SUM)
     main.boreal("snapshot", "early")
     main.boreal("failover")
@@ -166,7 +172,7 @@ class Upgraded:
 @pytest.fixture(
     scope="module",
     params=[
-        *(pytest.param(x, marks=pytest.mark.long) for x in ("formats-3-to-5", "1.0.0")),
+        *(pytest.param(x, marks=pytest.mark.long) for x in ("formats-3-to-5", "1.0.0", "1.2.0")),
         "1.1.0",
     ],
 )
@@ -199,6 +205,12 @@ def test_the_answers_are_the_same(upgraded):
 def test_the_mysql_volume_has_got_auroras_procedures(upgraded):
     shop = clone_and_mysql(upgraded.main)[1]
     shop.query("call mysql.rds_rotate_slow_log")
+
+
+def test_an_unlogged_table_has_its_rows_and_now_passes_them_to_a_clone(upgraded):
+    shown = "select n, relpersistence from scratch, pg_class where relname = 'scratch'"
+    with clone(upgraded.main, "c") as copy:
+        assert upgraded.main.query(shown) == copy.query(shown) == [(7, "u")]
 
 
 def test_the_snapshot_is_restored(upgraded):

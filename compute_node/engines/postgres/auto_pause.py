@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
-from pathlib import Path
 from typing import Final, LiteralString, cast
 
 import psutil
 import psycopg
 
-from boreal.errors import NotNow, OversizeRequest
+from boreal.errors import NotNow
 from boreal.rpc.generated.compute_pb2 import Activity
 from compute_node.config import ADMIN
 from compute_node.engines import Instance
-from compute_node.engines.postgres.bundles.unlogged_transfer import check_size
-from compute_node.engines.postgres.server import prewarm, sequences, unlogged
+from compute_node.engines.postgres.server import prewarm, sequences
 from compute_node.engines.postgres.server.server import Postgres
 
 _AUTHENTICATION_S: Final = 60.0
@@ -52,19 +49,13 @@ async def current_activity(postgres: Postgres) -> Activity:
 
 @asynccontextmanager
 async def prepared(
-    instance: Instance, postgres: Postgres, pgdata: Path, seen: Activity, *, writer: bool
+    instance: Instance, postgres: Postgres, seen: Activity, *, writer: bool
 ) -> AsyncIterator[None]:
     """Prepare for an auto-pause: refuse new clients within the context, so that a stop loses
     nothing.
 
-    Raises NotNow if there was activity since `seen`, or if the unlogged tables are too large to
-    save.
+    Raises NotNow if there was activity since `seen`.
     """
-    if writer:
-        try:
-            check_size(await asyncio.to_thread(unlogged.find, pgdata))
-        except OversizeRequest as error:
-            raise NotNow(f"its unlogged tables would be emptied: {error.message}") from error
     # First, so that no session can begin between the check and the stop.
     postgres.refuse_clients()
     try:

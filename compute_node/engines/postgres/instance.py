@@ -36,9 +36,6 @@ from compute_node.config import INTEGRATION, ComputeConfig
 from compute_node.engines import Instance, InstanceSpec
 from compute_node.engines.postgres.auto_pause import current_activity, prepared
 from compute_node.engines.postgres.blue_green.deployment import PostgresDeployment
-from compute_node.engines.postgres.bundles.unlogged_transfer import (
-    save_unlogged,
-)
 from compute_node.engines.postgres.cache_reuse.record import last_write_ns, note_file_change
 from compute_node.engines.postgres.context import InstanceContext
 from compute_node.engines.postgres.local_wal import LocalWal
@@ -136,7 +133,6 @@ class PostgresInstance(Instance):
             self._roles,
             upgrade=self._upgrade,
             deployment=self._deployment,
-            view=lambda: self._view,
         )
         self._cache: BoundedCache | None = None
 
@@ -244,9 +240,7 @@ class PostgresInstance(Instance):
 
         See `auto_pause.prepared`.
         """
-        return prepared(
-            self, self.postgres, self._config.pgdata, seen, writer=bool(self._roles.writer)
-        )
+        return prepared(self, self.postgres, seen, writer=bool(self._roles.writer))
 
     def sampler(self) -> AbstractAsyncContextManager[Sampler]:
         """Open a sampler for Performance Insights. It keeps working through a promotion."""
@@ -334,8 +328,6 @@ class PostgresInstance(Instance):
     async def run(self) -> None:
         """Restore PGDATA, and serve in the role that the control plane orders until the instance
         stops.
-
-        After a writer's clean shutdown, the unlogged tables are saved.
         """
         self._incarnation.become(IncarnationState.RESTORING, "ordered to serve the volume")
         try:
@@ -343,8 +335,6 @@ class PostgresInstance(Instance):
                 await self._serve(tasks, stack)
         finally:
             await self.postgres.stop(signal.SIGQUIT)
-        if self._shutdown.clean_end is not None:
-            await save_unlogged(self._storage, self._config.pgdata, self._shutdown.clean_end)
 
     async def _serve(self, tasks: Tasks, stack: AsyncExitStack) -> None:
         spawn = tasks.spawn

@@ -18,13 +18,14 @@ from compute_node.cluster_view import ClusterView
 from compute_node.engines.master_password import follow_fleet
 from compute_node.engines.postgres.blue_green.record import migrate_catalog
 from compute_node.engines.postgres.bundles.slot_restore import load_slots
-from compute_node.engines.postgres.bundles.unlogged_transfer import restore_unlogged
+from compute_node.engines.postgres.bundles.unlogged_appendix import restore_unlogged
 from compute_node.engines.postgres.context import InstanceContext
 from compute_node.engines.postgres.server import (
     aurora_databases,
     conversion,
     master_password,
     subscriptions,
+    unlogged,
 )
 from compute_node.engines.postgres.server.conflicts import Conflicts
 from compute_node.engines.postgres.server.server import query_lsn
@@ -61,7 +62,7 @@ async def promote(
     plan = await recover(context.storage, epoch, on_fenced=former.fenced)
     watch.lap("recovery")
     account = context.binaries.account
-    unlogged = spawn(
+    staging = spawn(
         restore_unlogged(context.storage, context.config.pgdata, plan, account), "unlogged"
     )
     if context.config.like_aurora:
@@ -78,7 +79,7 @@ async def promote(
     context.pages.reads.become_writer(plan.end)
     await writer.hold_vacuum_for(view())
     watch.lap("stream")
-    await unlogged  # must be staged before recovery ends
+    await staging  # before recovery ends
     watch.lap("unlogged")
     subscriptions.hold(context.config.pgdata, account)
     await context.postgres.promote()
@@ -89,6 +90,7 @@ async def promote(
     await conversion.convert(
         context.postgres, context.config.pgdata, context.config.master_password
     )
+    await unlogged.convert(context.postgres, context.config.pgdata)
     await subscriptions.release(context.postgres, context.config.pgdata, orders.cluster)
     await migrate_catalog(context.postgres)
     if context.config.like_aurora:

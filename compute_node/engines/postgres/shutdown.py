@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import signal
-from collections.abc import (
-    Callable,
-    Coroutine,
-)
+from collections.abc import Coroutine
+from pathlib import Path
 from typing import Any
 
 import psycopg
@@ -19,17 +17,13 @@ from boreal.errors import (
 )
 from boreal.observability import logs
 from boreal.types import Lsn
-from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig
 from compute_node.engines import InstanceSpec
 from compute_node.engines.postgres.blue_green.deployment import PostgresDeployment
-from compute_node.engines.postgres.bundles.unlogged_transfer import (
-    clean_end,
-    has_unlogged_data,
-)
 from compute_node.engines.postgres.draining import drain, drain_subscribers
 from compute_node.engines.postgres.major_upgrade.upgrade import MajorUpgrade
 from compute_node.engines.postgres.roles import Roles
+from compute_node.engines.postgres.server import control_file
 from compute_node.engines.postgres.server.server import Postgres
 from compute_node.incarnation import IncarnationState
 from compute_node.lease import Lease
@@ -39,8 +33,18 @@ _log = logs.Log()
 
 _FINAL_BUNDLE_S = 20.0
 _QUORUM_S = 3.0
-"""How long a shutdown waits for a write quorum to return. Giving up empties unlogged tables."""
+"""How long a shutdown waits for a write quorum to return."""
 _POLL_S = 0.2
+
+
+def clean_end(pgdata: Path, durable: Lsn) -> Lsn | None:
+    """The end of the WAL after a clean shutdown; None if it was not clean or is not durable.
+
+    The shutdown checkpoint is the last record, and the walsender exits only when all WAL is
+    acknowledged. So a durable LSN past the start of that record is the end.
+    """
+    checkpoint = control_file.shut_down_at((pgdata / control_file.PATH).read_bytes())
+    return durable if checkpoint is not None and durable > checkpoint else None
 
 
 class Shutdown:
@@ -55,18 +59,16 @@ class Shutdown:
         *,
         upgrade: MajorUpgrade,
         deployment: PostgresDeployment,
-        view: Callable[[], ClusterView],
     ) -> None:
         self._config, self._postgres, self._roles = config, postgres, roles
         self._incarnation, self._orders = spec.incarnation, spec.orders
-        self._upgrade, self._deployment, self._view = upgrade, deployment, view
+        self._upgrade, self._deployment = upgrade, deployment
         self.clean_end: Lsn | None = None
         """The end of the WAL after a writer's clean shutdown, when its files are complete."""
 
     async def step_down(self, lease: Lease, order: Order) -> None:
         """Step down, letting running transactions finish."""
         self._incarnation.become(IncarnationState.YIELDING, "ordered to step down")
-        unlogged = False
         try:
             await drain(self._config, self._postgres, lease)
             if order.kind is OrderKind.UPGRADE:
@@ -76,15 +78,11 @@ class Shutdown:
                 await self._orders.other_than(order)
             else:
                 await self._drain_subscribers()
-            unlogged = await asyncio.to_thread(has_unlogged_data, self._config.pgdata)
         except (BorealError, OSError, psycopg.Error, TimeoutError) as error:
             # Acknowledged commits are durable, and the next writer's recovery finds them.
             _log.warning("stepping down without draining", reason=str(error))
-        if unlogged and self._view().switchover is not None:
-            _log.warning("unlogged tables will be empty: they are not replicated to other regions")
-            unlogged = False
         self._incarnation.become(IncarnationState.STOPPING, "stepped down for another writer")
-        if unlogged or order.kind is OrderKind.UPGRADE:
+        if order.kind is OrderKind.UPGRADE:
             await self._unless_cut_off(self._shut_down())
         else:
             await self._postgres.stop(signal.SIGQUIT)

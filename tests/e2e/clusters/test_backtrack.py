@@ -84,7 +84,7 @@ def test_there_and_back_under_load(cluster: LocalCluster) -> None:
     """
     name, shop = "there and back", cluster.dsn.removesuffix("postgres") + "shop"
     cluster.query("create database shop")
-    cluster.query("create table orders as select generate_series(1, 1000) n", shop)
+    cluster.query("create unlogged table orders as select generate_series(1, 1000) n", shop)
     cluster.query("create table precious as select n from generate_series(1, 5000) n")
     done = commits(cluster, name, range(200))
     before = time.time()

@@ -130,7 +130,7 @@ def test_schema_work_survives_a_new_compute_node(cluster: LocalCluster) -> None:
     before = [cluster.query(fact) for fact in facts]
     cluster.kill_cold()
     assert [cluster.query(fact) for fact in facts] == before
-    assert cluster.query("select count(*) from fleeting") == [(0,)]
+    assert cluster.query("select count(*) from fleeting") == [(100,)]
     assert 2 <= cluster.query("select nextval('numbers')")[0][0] <= 1 + 33
     assert " 0  pages differ" in cluster.boreal("verify")
     for database in ("copied_by_log", "copied_by_file"):

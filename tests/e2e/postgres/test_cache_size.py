@@ -60,8 +60,8 @@ _ANSWERS: tuple[LiteralString, ...] = (
     "SELECT last_value FROM counter",
 )
 
-_LASTING = _ANSWERS[:4]
-"""What a failover does not change: not unlogged tables, nor sequences' last values."""
+_LASTING = _ANSWERS[:5]
+"""What a failover does not change: all but sequences' last values."""
 
 
 def answers(run: Callable[[LiteralString], list[tuple[Any, ...]]]) -> list[list[tuple[Any, ...]]]:

@@ -86,7 +86,7 @@ def add_slot_and_unlogged_row(primary):
     primary.query("select pg_create_logical_replication_slot('changes', 'pgoutput')")
 
 
-def test_readers_stay_up_and_slots_and_unlogged_rows_stay_behind(main_global, authorities):
+def test_readers_stay_up_and_unlogged_rows_move_and_slots_stay_behind(main_global, authorities):
     first, second = main_global.primary, main_global.secondary
     add_slot_and_unlogged_row(first)
     with staying_readers(first, second) as tick:
@@ -94,7 +94,7 @@ def test_readers_stay_up_and_slots_and_unlogged_rows_stay_behind(main_global, au
             with global_sessions_move(former, target, authorities):
                 target.switch_over_here()
             tick(target)
-            assert target.query(SLOTS) == target.query("table scratch") == []
+            assert (target.query(SLOTS), target.query("table scratch")) == ([], [(1,)])
             regions.settled(first, second)
             readers = [(each.region, False) for each in (former, former, target)]
             await_topology(former, (target.region, True), *readers)
@@ -116,7 +116,7 @@ def test_readers_also_stay_up_through_local_failovers_and_restart_for_settings(m
             regions.settled(first, second)
             target.switch_over_here(pair.name)
             tick(target)
-            assert target.query(SLOTS) == target.query("table scratch") == []
+            assert (target.query(SLOTS), target.query("table scratch")) == ([], [(1,)])
         settled(first)
         first.boreal("kill", first.writer_name())
         tick(first)

@@ -107,12 +107,14 @@ async def deployed():
         run(blue, _SCHEMA)
         async with admin_sessions(blue) as sessions:
             await ask(PostgresDeployment(orders(), sessions, blue.data), "PUBLISH")
+        run(blue, "insert into new_visits values (null)")
         start_lsn = parse_lsn(run(blue, "select pg_current_wal_insert_lsn()::text")[0][0])
         clone(blue, green)
         endpoint = f"{blue.socket_directory}:5432"
         async with admin_sessions(green) as sessions:
             agent = PostgresDeployment(orders(), sessions, green.data)
             await ask(agent, "SUBSCRIBE", endpoint=endpoint, start_lsn=start_lsn)
+        run(blue, "truncate new_visits")
         yield blue, green, endpoint
 
 
@@ -338,6 +340,10 @@ async def test_a_broken_replication_ends_the_switchover(switchover, blue, green)
         await switchover.compare()
     await switchover.give_up()
     run(green, "delete from queue where id = -2")
+
+
+async def test_green_keeps_no_unlogged_row_of_the_clone(green):
+    assert run(green, "table new_visits") == []
 
 
 async def test_an_unlogged_sequence_continues_after_greens_restart(switchover, blue, green):

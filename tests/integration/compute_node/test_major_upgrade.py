@@ -125,7 +125,7 @@ def state(postgres):
 
 async def upgrade(postgres, target):
     async with admin_sessions(postgres) as server:
-        files = await checks.check(server, postgres.data, postgres.engine, target)
+        files = await checks.check(server, postgres.engine, target)
         statements = await preserved.read(server)
     postgres.stop()
 
@@ -253,7 +253,7 @@ async def test_what_pg_upgrade_would_refuse_or_change_is_named_with_a_remedy(pos
                 as_master(postgres, "set lock_timeout = 50", interrupted)
     async with admin_sessions(postgres) as server:
         with pytest.raises(BadUsage) as refusal:
-            await checks.check(server, postgres.data, postgres.engine, target)
+            await checks.check(server, postgres.engine, target)
         for name in ("handlers.f", "handlers.am", "child.n", ".part", ".half", ": 11", ": ü"):
             assert name in refusal.value.message
         as_master(
@@ -264,7 +264,7 @@ async def test_what_pg_upgrade_would_refuse_or_change_is_named_with_a_remedy(pos
             "alter table whole detach partition part finalize",
             "reindex index half; select pg_replication_origin_drop('11')",
         )
-        assert await checks.check(server, postgres.data, postgres.engine, target)
+        assert await checks.check(server, postgres.engine, target)
 
 
 async def test_what_stores_the_stems_of_words_is_named_with_a_remedy(postgres, target):
@@ -318,4 +318,4 @@ async def test_indexes_that_depend_on_icu_are_named(postgres, target):
             named = {each.rpartition(": ")[2] for each in reasons}
             assert named == {"public.t_a_key", "public.t_b_key"}
             with pytest.raises(BadUsage, match=r"folds case.*: public\.words$"):
-                await checks.check(same, icu.data, postgres.engine, target)
+                await checks.check(same, postgres.engine, target)

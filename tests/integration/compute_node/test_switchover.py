@@ -1,4 +1,4 @@
-"""A switchover waits for no query and keeps unlogged tables; a crash empties them.
+"""A switchover waits for no query. It keeps unlogged tables, as a stop and a crash do.
 
 Two real compute nodes on six real storage nodes (`agent_kit`). The reader's queries may block
 replay forever, so its promotion proves that they were cancelled.
@@ -75,8 +75,7 @@ async def test_what_a_change_of_writers_waits_for_and_keeps() -> None:
         await a_clean_stop_and_start(made, reader)
         assert await content(reader) == changed
         await an_unplanned_end(made, reader)
-        async with await reader.connect() as connection:
-            assert await (await connection.execute("select count(*) from u")).fetchone() == (0,)
+        assert await content(reader) == changed
         await run(reader, *_FILL)
 
 

@@ -1,4 +1,4 @@
-"""Saved unlogged relations go only to the next writer, and only if nothing was written since.
+"""Unlogged relations that 1.2 saved go only to the next writer, and only if nothing was written.
 
 Tests the rules on constructed bundles and recovery plans, and on a storage node's bundle store.
 """
@@ -9,20 +9,10 @@ import hashlib
 from dataclasses import replace
 from pathlib import Path
 
-import pytest
-
-from boreal.errors import OversizeRequest
 from boreal.quorum import Lineage, RecoveryPlan
 from boreal.rpc.generated import storage_pb2
 from boreal.types import KEPT_BUNDLES, Epoch, Lsn, NodeName, Timeline
-from compute_node.engines.postgres.bundles.unlogged_transfer import (
-    MAX_BYTES,
-    appendix,
-    check_size,
-    without_appendix,
-)
-from compute_node.engines.postgres.server import pgdata
-from compute_node.engines.postgres.server.unlogged import Unlogged
+from compute_node.engines.postgres.bundles.unlogged_appendix import appendix, without_appendix
 from compute_node.storage.client import BundleFile, BundleManifest
 from storage_node.log.bundles import BundleStore
 
@@ -59,14 +49,6 @@ def test_without_appendix_removes_only_the_unlogged_relations() -> None:
     assert without_appendix(_KEPT) == replace(_KEPT, files=(_CONTROL,))
 
 
-def test_an_appendix_restored_by_an_older_agent_stays_out_of_its_bundles(tmp_path: Path) -> None:
-    """As agents did before there were appendices; their next bundles are without it."""
-    for path in ("PG_VERSION", *(piece.path for piece in _PIECES)):
-        (tmp_path / path).parent.mkdir(exist_ok=True)
-        (tmp_path / path).write_text("16")
-    assert list(pgdata.bundle_paths(tmp_path)) == [("PG_VERSION", False), ("boreal", True)]
-
-
 def test_a_storage_node_deletes_the_appendix_with_its_bundle(tmp_path: Path) -> None:
     store = BundleStore.create(tmp_path / "bundles")
 
@@ -87,10 +69,3 @@ def test_a_storage_node_deletes_the_appendix_with_its_bundle(tmp_path: Path) -> 
     assert store.missing([kept]) == []
     put(600, b"small")
     assert store.missing([kept]) == [kept]
-
-
-def test_oversize_unlogged_relations_are_refused_with_a_remedy() -> None:
-    most = Unlogged(files=(), size_bytes=MAX_BYTES, has_content=True)
-    check_size(most)
-    with pytest.raises(OversizeRequest, match=r"129 MiB.*SET LOGGED"):
-        check_size(replace(most, size_bytes=MAX_BYTES + (1 << 20)))

@@ -36,7 +36,7 @@ from compute_node.engines.postgres.blue_green.record import (
     with_fingerprints,
 )
 from compute_node.engines.postgres.names import DATABASE
-from compute_node.engines.postgres.server import catalog, master_password, unlogged
+from compute_node.engines.postgres.server import catalog, master_password
 from compute_node.engines.postgres.server.admin_session import AdminSessions, Connection
 from compute_node.engines.postgres.server.pgdata import AGENT_DIRECTORY
 from compute_node.engines.postgres.server.server import make_durable
@@ -260,12 +260,10 @@ class PostgresDeployment(Deployment):
         reasons = await _complaints(session, limits.BLOCKERS)
         if await _rows(session, _OPEN) != [(len(await catalog.open_databases(session)),)]:
             reasons.append("rename the databases whose names are not UTF-8")
-        # The files spare most clusters a session in each database.
-        if (await asyncio.to_thread(unlogged.find, self._pgdata)).has_content:
-            for database in await catalog.open_databases(session):
-                text = f"truncate the unlogged tables in database {database}, or SET LOGGED"
-                async with self._server.connect(database) as connection:
-                    reasons += await _complaints(connection, {limits.FILLED_UNLOGGED: text})
+        for database in await catalog.open_databases(session):
+            text = f"truncate the unlogged tables in database {database}, or SET LOGGED"
+            async with self._server.connect(database) as connection:
+                reasons += await _complaints(connection, {limits.FILLED_UNLOGGED: text})
         return reasons
 
     # --- green -----------------------------------------------------------------------------------
@@ -282,6 +280,9 @@ class PostgresDeployment(Deployment):
         for database, name in await _rows(session, inherited):
             async with self._server.connect(database) as connection:
                 await _run(connection, f"rollback prepared {_literal(name)}")
+        for database in await catalog.open_databases(session):
+            async with self._server.connect(database) as connection:
+                await _empty_unlogged_tables(connection)
         for database, slot in (await load_record(self._server)).slots.items():
             login = make_conninfo(
                 host=host, port=port, user=NAME, password=request.password, dbname=database
@@ -405,6 +406,13 @@ async def _publish(connection: Connection, *, even_if_empty: bool = False) -> st
     tables = f"for table {', '.join(name for (name,) in names)}" if names else ""
     await _run(connection, f"create publication {NAME} {tables}; {_GUARD}")
     return f"{NAME}_{oid}"
+
+
+async def _empty_unlogged_tables(green: Connection) -> None:
+    """Remove the unlogged rows that green has from the clone, which no change on blue reaches."""
+    if await _rows(green, limits.FILLED_UNLOGGED):
+        tables = ", ".join(f"only {name}" for (name,) in await _rows(green, limits.UNLOGGED))
+        await _run(green, f"set local session_replication_role = replica; truncate {tables}")
 
 
 async def _subscribe(connection: Connection, slot: str, login: str, start: str) -> None:

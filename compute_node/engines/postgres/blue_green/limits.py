@@ -41,6 +41,7 @@ PUBLISHED: Final = (
 
 An extension's table without an identity is not replicated. A switchover fails if it differs.
 """
+UNLOGGED: Final = f"select name from {ALL_RELATIONS} where relkind = 'r' and relpersistence = 'u'"
 FILLED_UNLOGGED: Final = f"""select name from {ALL_RELATIONS}
   where case when relkind = 'r' and relpersistence = 'u' then pg_relation_size(oid) > 0 end"""
 MATERIALIZED_VIEWS: Final = (

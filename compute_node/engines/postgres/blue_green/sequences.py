@@ -27,12 +27,6 @@ _SET: Final = f"""{SET_SEQUENCES} where not exists (
 
 A sequence that several columns share is not set back: one of them may exist only on green.
 """
-_RESTARTS: Final = f"""select format('alter sequence %s restart %s', name, nextval(oid))
-  from {ALL_RELATIONS} where relkind = 'S' and relpersistence = 'u'"""
-"""A query for the statements that make unlogged sequences keep their values.
-
-An unlogged sequence starts from its init fork after the switchover. RESTART rewrites that.
-"""
 
 
 async def read(blue: Connection, database: str) -> list[BlueContents.Sequence]:
@@ -52,8 +46,6 @@ async def restore(green: Connection, sequences: Sequence[BlueContents.Sequence])
     states = [(each.name, each.last_value, each.is_called) for each in sequences]
     try:
         await green.execute(_SET.encode(), [list(each) for each in zip(*states, strict=True)])
-        for (restart,) in await (await green.execute(_RESTARTS.encode())).fetchall():
-            await green.execute(str(restart).encode())
     except (psycopg.DataError, psycopg.ProgrammingError) as error:
         raise Failed(
             f"green cannot continue one of blue's sequences: {error.diag.message_primary}. Give "

@@ -14,7 +14,7 @@ from boreal.types import Epoch, format_lsn
 from compute_node.config import ComputeConfig
 from compute_node.engines.live_wal.log_source import LogSource
 from compute_node.engines.postgres.bundles import bundle
-from compute_node.engines.postgres.bundles.unlogged_transfer import without_appendix
+from compute_node.engines.postgres.bundles.unlogged_appendix import without_appendix
 from compute_node.engines.postgres.cache_reuse.files import ReusableFiles
 from compute_node.engines.postgres.cache_reuse.record import create_write_counters
 from compute_node.engines.postgres.server import prewarm, saved_statistics

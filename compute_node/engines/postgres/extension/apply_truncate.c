@@ -56,8 +56,7 @@ add_unpublished_tables(List *ids)
 		{
 			Oid id = lfirst_oid(cell);
 
-			if (get_rel_relkind(id) == RELKIND_PARTITIONED_TABLE ||
-				get_rel_persistence(id) == RELPERSISTENCE_UNLOGGED)
+			if (get_rel_relkind(id) == RELKIND_PARTITIONED_TABLE || is_unlogged_relation(id))
 				ids = list_append_unique_oid(ids, id);
 		}
 	} while (list_length(ids) > before);

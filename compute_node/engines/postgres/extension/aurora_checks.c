@@ -2,13 +2,9 @@
  * Detects the commands, logins and function calls that Aurora refuses (like_aurora.c).
  *
  * A function must fail when it is called, not when it is planned: monitors guard their calls by
- * CASE WHEN pg_is_in_recovery(). PostgreSQL has no hook for calls of built-in functions, so their
- * entries in its table of those get a wrapper.
+ * CASE WHEN pg_is_in_recovery(). So the functions get wrappers (builtin_wrappers.c).
  */
 #include "extension.h"
-
-#include <sys/mman.h>
-#include <unistd.h>
 
 #include "access/xact.h"
 #include "access/xlog.h"
@@ -21,66 +17,17 @@
 #include "storage/procarray.h"
 #include "tcop/utility.h"
 #include "utils/builtins.h"
-#include "utils/fmgrtab.h"
-#include "utils/memutils.h"
 
 #define STORAGE_SLOT "boreal"
 
-typedef struct Wrapped
-{
-	const FmgrBuiltin *entry;
-	PGFunction original;
-} Wrapped;
-
-static List *wrapped;
 static ProcessUtility_hook_type next_utility;
 
 /* --- built-in functions ---------------------------------------------------------------------- */
 
-/* The page stays writable, because in a build without RELRO it may hold variables too. */
-static void
-replace_function(const FmgrBuiltin *entry, PGFunction wrapper)
-{
-	const uintptr_t page_bytes = sysconf(_SC_PAGESIZE);
-	PGFunction *slot = unconstify(PGFunction *, &entry->func);
-	MemoryContext outer = MemoryContextSwitchTo(TopMemoryContext);
-	Wrapped *saved = palloc(sizeof *saved);
-
-	*saved = (Wrapped){entry, *slot};
-	wrapped = lappend(wrapped, saved);
-	MemoryContextSwitchTo(outer);
-	if (mprotect((void *) ((uintptr_t) slot & ~(page_bytes - 1)), page_bytes,
-				 PROT_READ | PROT_WRITE) != 0)
-		elog(FATAL, "could not wrap the function %s: %m", entry->funcName);
-	*slot = wrapper;
-}
-
-/* Wraps the built-in functions of that C name. */
-static void
-wrap(const char *name, PGFunction wrapper)
-{
-	for (const FmgrBuiltin *entry = fmgr_builtins; entry < fmgr_builtins + fmgr_nbuiltins; entry++)
-		if (strcmp(entry->funcName, name) == 0 && entry->func != wrapper)
-			replace_function(entry, wrapper);
-}
-
-/* The function that a wrapper was called for. Only a superuser can define an alias of one. */
-static const Wrapped *
-called(FunctionCallInfo fcinfo)
-{
-	ListCell *cell;
-
-	foreach(cell, wrapped)
-		if (((Wrapped *) lfirst(cell))->entry->foid == fcinfo->flinfo->fn_oid)
-			return lfirst(cell);
-	elog(ERROR, "function %u is an alias of a built-in function that Boreal wraps",
-		 fcinfo->flinfo->fn_oid);
-}
-
 static Datum
 call_checked(PG_FUNCTION_ARGS)
 {
-	const Wrapped *function = called(fcinfo);
+	const WrappedBuiltin *function = called_builtin(fcinfo);
 	const char *name = function->entry->funcName;
 
 	refuse_like_aurora("wal-function", name);
@@ -110,7 +57,7 @@ is_hidden(const char *function, Datum key)
 static Datum
 call_filtered(PG_FUNCTION_ARGS)
 {
-	const Wrapped *function = called(fcinfo);
+	const WrappedBuiltin *function = called_builtin(fcinfo);
 	const Datum result = function->original(fcinfo);
 	ReturnSetInfo *rows = (ReturnSetInfo *) fcinfo->resultinfo;
 	Tuplestorestate *shown;
@@ -142,13 +89,13 @@ wrap_functions(void)
 
 	for (size_t i = 0; i < lengthof(rules); i++)
 		foreach(cell, objects_of_rule(rules[i]))
-			wrap(lfirst(cell), call_checked);
+			wrap_builtin(lfirst(cell), call_checked);
 	if (!like_aurora)
 		return;
-	wrap("pg_stat_get_wal_senders", call_filtered);
-	wrap("pg_get_replication_slots", call_filtered);
-	wrap("pg_available_extensions", call_filtered);
-	wrap("pg_available_extension_versions", call_filtered);
+	wrap_builtin("pg_stat_get_wal_senders", call_filtered);
+	wrap_builtin("pg_get_replication_slots", call_filtered);
+	wrap_builtin("pg_available_extensions", call_filtered);
+	wrap_builtin("pg_available_extension_versions", call_filtered);
 }
 
 /* --- commands and logins --------------------------------------------------------------------- */

@@ -3,6 +3,7 @@
  *
  *	like_aurora.c		--like-aurora: refuses what Aurora refuses, or only logs that
  *	aurora_checks.c		detects the commands and function calls that Aurora refuses
+ *	builtin_wrappers.c	wrappers for built-in functions
  *	aurora_access.c		the closed database rdsadmin; WAL positions for Boreal's own clients
  *	commands.c			superuser commands for members of rds_superuser
  *	predefined_roles.c	Aurora's roles cannot be dropped; users' roles can take some of their names
@@ -18,6 +19,10 @@
  *	other_extensions.c	remedies for a missing extension; guards for pg_cron and pg_hint_plan
  *	repack.c			pg_repack swaps only the files of relations with the same layout
  *	collation_versions.c	indexes are not used under another version of their collation
+ *	unlogged.c			unlogged tables are WAL-logged, and keep their rows
+ *	unlogged_files.c	moves their pages to WAL-logged files
+ *	unlogged_catalog.c	pg_class shows them as unlogged
+ *	unlogged_publications.c	publications and logical decoding skip them
  *	replication.c		users get logical replication only
  *	subscriptions.c		holds subscriptions back after a promotion
  *	cutover.c			the apply workers of imports and blue/green; green's write block
@@ -72,6 +77,8 @@ _PG_init(void)
 	if (!process_shared_preload_libraries_in_progress)
 		return; /* a user's LOAD: already initialized */
 	init_owner_rights();
+	init_unlogged();
+	init_unlogged_catalog();
 	if (IsBinaryUpgrade)
 	{
 		init_binary_upgrade();
@@ -92,6 +99,7 @@ _PG_init(void)
 	init_iam_auth(); /* first: an unauthenticated client learns nothing else */
 	init_client_notice();
 	init_session_report();
+	init_unlogged_publications();
 	init_replication();
 	init_subscriptions();
 	init_cutover();

@@ -3,10 +3,12 @@
 
 #include "postgres.h"
 
+#include "catalog/pg_class.h"
 #include "libpq/libpq-be.h"
 #include "nodes/parsenodes.h"
 #include "optimizer/planner.h"
 #include "storage/lockdefs.h"
+#include "utils/fmgrtab.h"
 
 #include "versions.h"
 
@@ -37,6 +39,12 @@ typedef struct ReplicationMembers
 	List *roles;
 	int grants;
 } ReplicationMembers;
+
+typedef struct WrappedBuiltin
+{
+	const FmgrBuiltin *entry;
+	PGFunction original;
+} WrappedBuiltin;
 
 /* The user who issued the current utility command. Set by commands.c, for event triggers. */
 extern Oid command_user;
@@ -104,6 +112,22 @@ extern void init_catalog_locks(void);
 extern void init_collation_versions(void);
 extern void init_other_extensions(void);
 extern void init_repack(void);
+extern void init_unlogged(void);
+extern void init_unlogged_catalog(void);
+extern void init_unlogged_publications(void);
+
+/* Wraps the built-in functions of that C name. */
+extern void wrap_builtin(const char *name, PGFunction wrapper);
+
+/* The function that a wrapper was called for. */
+extern const WrappedBuiltin *called_builtin(FunctionCallInfo fcinfo);
+
+/* Whether users know the relation as unlogged, although its changes are logged (unlogged.c). */
+extern bool is_unlogged(const FormData_pg_class *class);
+extern bool is_unlogged_relation(Oid relation); /* false if it does not exist */
+
+/* Copies a relation that PostgreSQL does not log to a new, WAL-logged file. Returns its number. */
+extern RelFileNumber copy_to_logged_file(Relation relation);
 
 /* Whether the role has the privileges of rds_superuser. */
 extern bool is_rds_superuser(Oid role);

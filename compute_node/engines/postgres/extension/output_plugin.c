@@ -352,9 +352,12 @@ static void
 on_change(LogicalDecodingContext *context, ReorderBufferTXN *transaction pg_attribute_unused(),
 		  Relation changed, ReorderBufferChange *change)
 {
-	MemoryContext outer = MemoryContextSwitchTo(state.scratch);
+	MemoryContext outer;
 	RelationState *relation;
 
+	if (is_unlogged(changed->rd_rel))
+		return;
+	outer = MemoryContextSwitchTo(state.scratch);
 	if (OidIsValid(changed->rd_rel->relrewrite))
 		note_rewrite(context, changed);
 	else if ((relation = prepare_relation(context, changed)) && relation->layout.key != NIL)

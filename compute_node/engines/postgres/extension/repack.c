@@ -81,7 +81,8 @@ require_same_layout(Relation original, Relation copy)
 
 	require(original->rd_rel->relkind == copy->rd_rel->relkind &&
 				original->rd_rel->relam == copy->rd_rel->relam &&
-				original->rd_rel->relpersistence == copy->rd_rel->relpersistence,
+				original->rd_rel->relpersistence == copy->rd_rel->relpersistence &&
+				is_unlogged(original->rd_rel) == is_unlogged(copy->rd_rel),
 			original, "their kinds differ");
 	require(count == copy->rd_att->natts, original, "their columns differ");
 	for (int at = 0; at < count; at++)

@@ -90,7 +90,7 @@ static bool
 is_users_table(Form_pg_class class)
 {
 	return class->oid >= FirstNormalObjectId && class->relpersistence != RELPERSISTENCE_TEMP &&
-		   !OidIsValid(class->relrewrite) &&
+		   (!OidIsValid(class->relrewrite) || is_unlogged(class)) &&
 		   (class->relkind == RELKIND_RELATION || class->relkind == RELKIND_PARTITIONED_TABLE);
 }
 
@@ -339,8 +339,7 @@ put_leaf(Description *description, Form_pg_class class, uint64 attachment)
 					 class->oid, class->relfilenode, attachment,
 					 is_new ? 0.0 : Max(class->reltuples, 0.0), /* the plugin compares the text */
 					 boolean(class->relispartition && is_new && is_new(class->oid)),
-					 boolean(class->relkind == RELKIND_FOREIGN_TABLE),
-					 boolean(class->relpersistence == RELPERSISTENCE_UNLOGGED));
+					 boolean(class->relkind == RELKIND_FOREIGN_TABLE), boolean(is_unlogged(class)));
 	put_name(description, NameStr(class->relname));
 
 	appendStringInfoString(out, ",\"identity\":["); /* whose former values the WAL has */

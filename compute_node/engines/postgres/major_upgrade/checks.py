@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Final
 
 from boreal.engines.postgres import stemming
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.versions import POSTGIS, release_of, version_of
-from boreal.errors import BadUsage, OversizeRequest
-from compute_node.engines.postgres.bundles.unlogged_transfer import check_size
+from boreal.errors import BadUsage
 from compute_node.engines.postgres.major_upgrade import obstacles
-from compute_node.engines.postgres.server import unlogged
 from compute_node.engines.postgres.server.admin_session import AdminSessions, Connection, rows
 from compute_node.engines.postgres.server.catalog import open_databases
 from compute_node.engines.postgres.server.conversion_sql import FIRST_USER_OID
@@ -42,7 +38,7 @@ UserFiles = frozenset[tuple[int, int]]
 
 
 async def check(
-    server: AdminSessions, pgdata: Path, former: PostgresBinaries, target: PostgresBinaries
+    server: AdminSessions, former: PostgresBinaries, target: PostgresBinaries
 ) -> UserFiles:
     """Check that the databases can be upgraded, and return the files of users' relations.
 
@@ -62,10 +58,6 @@ async def check(
             for name, version in await rows(connection, _EXTENSIONS):
                 if problem := _extension_problem(target, str(name), str(version)):
                     reasons.append(f"in database {database}, {problem}")
-    try:
-        check_size(await asyncio.to_thread(unlogged.find, pgdata))
-    except OversizeRequest as error:
-        reasons.append(f"unlogged tables would be emptied: {error.message}")
     if reasons:
         raise BadUsage("; ".join(reasons))
     return frozenset(files)

@@ -32,7 +32,6 @@ from compute_node.engines.postgres.bundles.create_volume import (
     read_cluster,
     store_cluster,
 )
-from compute_node.engines.postgres.bundles.unlogged_transfer import save_unlogged
 from compute_node.engines.postgres.major_upgrade.checks import UserFiles
 from compute_node.engines.postgres.major_upgrade.pg_upgrade import Workspace
 from compute_node.engines.postgres.major_upgrade.preserved import Preserved
@@ -100,7 +99,6 @@ class Conversion:
             await storage.set_members(members)
             async with aclosing(self._new_pages(sizes)) as pages:
                 await store_cluster(storage, cluster, pages, encrypted=encrypted)
-            await save_unlogged(storage, workspace.new, cluster.end)
         finally:
             await storage.close()
             await workspace.remove()
@@ -115,7 +113,7 @@ class Conversion:
         Local pages are not overwritten: only they have the exact position of a sequence.
         """
         old = self._workspace.old
-        local = await asyncio.to_thread(lambda: {each.fork for each in _logged_files(old)})
+        local = await asyncio.to_thread(_logged_forks, old)
         wanted = {
             fork: blocks
             for fork, blocks in sizes.items()
@@ -153,7 +151,9 @@ class Conversion:
             if self._is_users(file.fork)
         }
         own, linked = [], {}
-        for file in _logged_files(new):
+        for file in pgdata.relation_files(new):
+            if file.fork.fork is Fork.INIT:
+                continue  # the relation is WAL-logged now (`extension/unlogged.c`)
             former = with_holes.get((new / file.path).stat().st_ino)
             if former is None:
                 own.append(file)
@@ -192,12 +192,11 @@ def _runs(
             yield fork, BlockNumber(first), min(_RUN_BLOCKS, blocks - first)
 
 
-def _logged_files(directory: Path) -> list[RelationFile]:
-    """Return the relation files that a volume stores. Unlogged relations have only their init
-    forks.
-    """
-    others = set(unlogged.find(directory).files)
-    return [file for file in pgdata.relation_files(directory) if file not in others]
+def _logged_forks(directory: Path) -> set[RelationFork]:
+    """Return the forks of the relations without an init fork, which a crash can leave behind."""
+    others = unlogged.init_forks(directory)
+    forks = {file.fork for file in pgdata.relation_files(directory)}
+    return {fork for fork in forks if fork.relation not in others.get(fork.database, ())}
 
 
 def _fill(directory: Path, run: PageRun) -> None:

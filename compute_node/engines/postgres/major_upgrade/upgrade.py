@@ -96,4 +96,4 @@ class MajorUpgrade:
     async def _check(self) -> checks.UserFiles:
         if self._target is None:
             raise BadUsage("this writer has not checked the new build")
-        return await checks.check(self._server, self._config.pgdata, self._binaries, self._target)
+        return await checks.check(self._server, self._binaries, self._target)

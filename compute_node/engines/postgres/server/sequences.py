@@ -39,7 +39,7 @@ prepared transaction may hold a lock on a sequence.
 _SEQUENCES: LiteralString = """
     select c.oid, n.nspname::text, c.relname::text
     from pg_sequence join pg_class c on c.oid = seqrelid join pg_namespace n on n.oid = relnamespace
-    where relpersistence = 'p'"""
+    where relpersistence <> 't'"""
 _LOG = sql.SQL("select setval({}::oid::regclass, last_value, is_called) from {} where log_cnt > 0")
 
 _log = logs.Log()

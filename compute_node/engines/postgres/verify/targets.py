@@ -32,7 +32,7 @@ select oid::int8, datname::text from pg_database
 """
 _RELATIONS = """
 select quote_ident(n.nspname) || '.' || quote_ident(c.relname), pg_relation_filenode(c.oid)::int8,
-       c.relisshared, c.relpersistence::text, coalesce(h.prosrc, ''), c.relkind::text
+       c.relisshared, coalesce(h.prosrc, ''), c.relkind::text
   from pg_class c join pg_namespace n on n.oid = c.relnamespace
        left join pg_am a on a.oid = c.relam left join pg_proc h on h.oid = a.amhandler
  where pg_relation_filenode(c.oid) is not null and c.relpersistence <> 't'
@@ -89,10 +89,9 @@ async def _of_database(connect: Connect, path: Path, oid: int, database: bytes) 
         rows = await (await connection.execute(_RELATIONS)).fetchall()
     found = []
     for row in rows:
-        name, number, is_shared, persistence, handler, relkind = row
+        name, number, is_shared, handler, relkind = row
         tablespace = pgdata.GLOBAL_TABLESPACE if is_shared else pgdata.DEFAULT_TABLESPACE
-        # Only the init fork of an unlogged relation is WAL-logged.
-        for kept in (Fork.INIT,) if _text(persistence) == "u" else (Fork.MAIN, Fork.VM):
+        for kept in (Fork.MAIN, Fork.VM):
             fork = RelationFork(tablespace, 0 if is_shared else oid, int(str(number)), kept)
             blocks = local_blocks(path, fork)
             if blocks is not None:
