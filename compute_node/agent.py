@@ -266,6 +266,8 @@ class Agent:
                 fleet=identity.fleet,
                 foreign=identity.foreign,
                 blue_green=identity.blue_green,
+                password_salt=identity.password_salt,
+                foreign_password=identity.foreign_password,
             )
             self._orders.identify(cluster)
             self._orders.give(order_from_wire(response.order))

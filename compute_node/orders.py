@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum
 
 from boreal.errors import Internal, MalformedRequest, Moved, StaleEpoch
 from boreal.rpc.edge import volume_ref
 from boreal.rpc.generated import control_pb2
+from boreal.security.salted_password import salted
 from boreal.types import Epoch, VolumeId
 
 CREATION_EPOCH = Epoch(1)
@@ -115,13 +117,29 @@ class ClusterIdentity:
     """Whether the database came from outside this fleet, for catalogs that record no fleet."""
     blue_green: str = ""
     """The blue/green deployment that the cluster is a part of, if any."""
+    password_salt: str = field(default="", repr=False)
+    """The cluster's password salt (boreal.model.password_salt), if it has one."""
+    foreign_password: str = field(default="", repr=False)
+    """The master password of `fleet`, if that is not the instance's own fleet."""
 
-    def is_from_elsewhere(self, recorded_fleet: str | None) -> bool:
-        """Whether a database that records `recorded_fleet` came from outside this fleet.
-
-        It then lacks this fleet's master password.
+    @property
+    def password_id(self) -> str:
+        """The text by which a database records whose master password it has: the fleet's id, and a
+        digest of any salt. Users can read it.
         """
-        return self.foreign if recorded_fleet is None else recorded_fleet != self.fleet
+        if not self.password_salt:
+            return self.fleet
+        return f"{self.fleet}/{hashlib.sha256(self.password_salt.encode()).hexdigest()[:16]}"
+
+    def password(self, own_fleets: str) -> str:
+        """The cluster's password for the user `boreal`, given that of the instance's own fleet."""
+        return salted(self.foreign_password or own_fleets, self.password_salt)
+
+    def lacks_password(self, recorded_id: str | None) -> bool:
+        """Whether a database that records the `password_id` `recorded_id` has another password."""
+        if recorded_id is None:
+            return self.foreign or bool(self.password_salt)
+        return recorded_id != self.password_id
 
 
 class Orders:
@@ -147,9 +165,9 @@ class Orders:
         while not is_awaited(self.cluster.blue_green):
             await self._cluster_changed.wait()
 
-    async def await_other_fleet(self, known: str) -> None:
-        """Wait until the cluster's fleet differs from `known`."""
-        while self.cluster.fleet == known:
+    async def await_other_password(self, known_id: str) -> None:
+        """Wait until the cluster's `password_id` differs from `known_id`."""
+        while self.cluster.password_id == known_id:
             await self._cluster_changed.wait()
 
     def give(self, order: Order) -> None:

@@ -15,6 +15,7 @@ from boreal.engines import POSTGRES, lookup
 from boreal.errors import BadUsage
 from boreal.model.host_names import HostNames
 from boreal.model.identifiers import aurora_version_of, identifier_of, with_identifiers
+from boreal.model.password_salt import salt_of
 from boreal.names import FIRST
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, DeleteEntryRequest, Origin
@@ -172,6 +173,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         check_major(entry, request, in_image=in_image)  # an upgrade may have ended the long poll
         answer.identity.blue_green = replicating_id(entry.spec)
         answer.identity.fleet = answer.identity.fleet or self._catalog.get(FIRST).spec.uid
+        answer.identity.password_salt = salt_of(entry.spec)
         answer.locale, answer.like_aurora = entry.spec.locale, entry.spec.like_aurora
         answer.aurora_version = aurora_version_of(entry.spec)
         answer.host_names.extend(HostNames(self._regions.links.region).of_cluster(entry.spec))

@@ -202,6 +202,7 @@ def identity(durable: DurableState) -> control_pb2.ClusterIdentity:
         inherited=inherited,
         foreign=foreign,
         fleet=durable.membership.fleet,
+        foreign_password=durable.membership.master_password,
     )
 
 

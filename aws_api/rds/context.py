@@ -28,6 +28,7 @@ from boreal.client.control import ControlClient
 from boreal.client.upgrades import BUSY
 from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import BadUsage, BorealError, UnknownOutcome, Unreachable
+from boreal.model.password_salt import salt_of
 from boreal.model.proxy_addresses import ProxyNetwork, PublishedPorts
 from boreal.model.proxy_runtime import ProxyRuntime
 from boreal.names import FIRST, MASTER_USER
@@ -42,6 +43,7 @@ from boreal.rpc.generated.catalog_pb2 import (
     Placement,
 )
 from boreal.rpc.generated.replicator_pb2 import Backup, BackupListing
+from boreal.security.salted_password import salted
 
 Parameters = Mapping[str, Any]
 Result = dict[str, Any]
@@ -385,7 +387,7 @@ class RdsContext:
             host=host,
             port=int(port),
             user=MASTER_USER,
-            password=self.deployment.password,
+            password=salted(self.deployment.password, salt_of(cluster.spec)),
             authority=self.deployment.authority,
         )
 

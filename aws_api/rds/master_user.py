@@ -22,8 +22,10 @@ from aws_api.records import Private, Records, Secret
 from aws_api.secrets import store
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError
+from boreal.model.password_salt import salt_of
 from boreal.names import FIRST, MASTER_USER
 from boreal.observability import logs
+from boreal.security.salted_password import salted
 
 PARAMETERS: Final = ("MasterUserPassword", "ManageMasterUserPassword", "MasterUserSecretKmsKeyId")
 _FOLLOWED: Final = "fleet-"
@@ -145,7 +147,8 @@ async def follow_first_password(context: RdsContext, cluster: Cluster) -> None:
     arn = context.private(FIRST).secret
     if cluster.key != FIRST or not (arn and context.deployment.manages_password):
         return
-    wanted = await _foreign_password(context, cluster) or context.deployment.password
+    own = salted(context.deployment.password, salt_of(cluster.spec))
+    wanted = await _foreign_password(context, cluster) or own
     secret = store.find(context.records, arn)
     present = store.credentials(context.records, arn)["password"]
     followed = (store.current(secret, store.CURRENT) or "").startswith(_FOLLOWED)
@@ -161,7 +164,8 @@ async def _foreign_password(context: RdsContext, cluster: Cluster) -> str:
     """
     if not cluster.state.membership.foreign_password:
         return ""
-    return await context.control.regions.master_password(cluster.spec.name)
+    password = await context.control.regions.master_password(cluster.spec.name)
+    return password and salted(password, salt_of(cluster.spec))
 
 
 def delete_unused_secrets(records: Records) -> None:

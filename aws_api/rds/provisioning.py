@@ -36,6 +36,7 @@ from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
 from boreal.engines import POSTGRES, locales
 from boreal.errors import BadUsage
+from boreal.model.password_salt import new_salt, set_salt
 from boreal.names import FIRST
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Origin
@@ -249,6 +250,7 @@ async def create_empty(
     )
     spec.encrypted = given.get("StorageEncrypted", False)
     spec.like_aurora = context.like_aurora()
+    set_salt(spec, new_salt())  # also for a master user `boreal`, until it has its own password
     if spec.engine == POSTGRES:
         spec.locale = locales.choose(locales.AURORA, spec.engine, logs.Log().warning)
     password, managed = master_user.chosen_password(parameters)

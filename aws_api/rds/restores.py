@@ -17,6 +17,7 @@ from boreal.client.recovery_target import RecoveryTarget
 from boreal.engines.versions import ask_for_build
 from boreal.errors import BadUsage
 from boreal.model.former_majors import last_build_of, major_at
+from boreal.model.password_salt import complete_salt
 from boreal.rpc.generated.catalog_pb2 import ArchiveOrigin, Origin
 
 _INVALID: Final = "InvalidRestoreFault"
@@ -177,6 +178,7 @@ async def _restore(
     )
     spec.origin.CopyFrom(origin)
     spec.like_aurora = source.spec.like_aurora
+    complete_salt(spec, [source.spec])
     if origin.HasField("archive"):
         ask_for_build(spec, last_build_of(source.spec, spec.major))
         backup = inventory.archived_as(source)  # a fleet may encrypt all of its clusters

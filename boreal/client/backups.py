@@ -14,6 +14,7 @@ from boreal.engines.versions import ask_for_build
 from boreal.errors import Failed
 from boreal.model.former_majors import last_build_of, major_at
 from boreal.model.identifiers import ask_for_aurora_version, aurora_version_of
+from boreal.model.password_salt import complete_salt
 from boreal.names import CONTROL
 from boreal.rpc.edge import calling
 from boreal.rpc.generated import control_pb2, control_pb2_grpc, replicator_pb2, replicator_pb2_grpc
@@ -174,4 +175,5 @@ def restore_spec(
     )
     ask_for_build(spec, last_build_of(backup.spec, spec.major))
     ask_for_aurora_version(spec, aurora_version_of(backup.spec))
+    complete_salt(spec, [backup.spec])
     return spec

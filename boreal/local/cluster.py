@@ -29,6 +29,7 @@ from boreal.names import (
     connection_string,
     is_storage_node,
 )
+from boreal.security.salted_password import salted
 from boreal.system.files import make_directory, write_atomic
 from boreal.types import InstanceName
 
@@ -113,6 +114,8 @@ class ClusterConfig:
     (boreal.operations.regions). It is cached from the control plane's last answer, as `secondary`
     is.
     """
+    password_salt: str = ""
+    """The cluster's password salt (boreal.model.password_salt), as in the catalog."""
 
     def __post_init__(self) -> None:
         check_engine(self.engine)
@@ -196,7 +199,7 @@ class ClusterConfig:
     @property
     def password(self) -> str:
         """The password with which the master user logs in to this cluster."""
-        return self.foreign_password or self.fleet.master_password
+        return salted(self.foreign_password or self.fleet.master_password, self.password_salt)
 
     def instance_dsn(self, name: str) -> str:
         """The master user's connection string for one instance. Raises BadUsage for an unknown
@@ -278,7 +281,7 @@ class ClusterConfig:
         """Write cluster.json and the password file, atomically and readable by the owner only."""
         content = asdict(self)
         del content["data_dir"], content["fleet"]  # both follow from where the file is
-        for name in ("major", "like_aurora", "aurora_version"):
+        for name in ("major", "like_aurora", "aurora_version", "password_salt"):
             if not content[name]:
                 del content[name]  # an earlier release refuses the file only if it must
         if self.is_first:

@@ -19,10 +19,12 @@ from boreal.client.aws import AwsClient
 from boreal.client.control import RemoteCluster, connect
 from boreal.engines import MYSQL, POSTGRES
 from boreal.errors import BadUsage, BorealError
+from boreal.model.password_salt import salt_of
 from boreal.names import FIRST, MASTER_USER
 from boreal.operations.aws import environment
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.rpc.identity import AUTHORITY_FILE
+from boreal.security.salted_password import salted
 from boreal_cli.login import Login
 
 _FILE_VARIABLE: Final = "BOREAL_PASSWORD_FILE"
@@ -32,15 +34,19 @@ _CONNECT_S: Final = 60
 
 async def log_in(place: RemoteCluster, entry: CatalogEntry, address: tuple[str, int]) -> Login:
     """The login at one of a remote cluster's addresses. Raises BadUsage if no password is found."""
-    spec, passwords, problem = entry.spec, [], "no secret holds it"
+    spec, problem = entry.spec, "no secret holds it"
+    own = (spec.name, spec.origin.source)
     try:
-        owners = (spec.name, spec.origin.source, FIRST)
-        passwords = await asyncio.to_thread(_from_secrets, place, owners)
+        stored = await asyncio.to_thread(_from_secrets, place, (*own, FIRST))
     except BorealError as error:
-        problem = error.message
+        stored, problem = {}, error.message
+    passwords = [password for owner in own for password in stored.get(owner, ())]
+    passwords += (salted(each, salt_of(spec)) for each in (*stored.get(FIRST, ()), *_from_file()))
+    passwords += _from_file()  # the file has the fleet's password or this cluster's
     if entry.state.membership.foreign_password:
         async with connect(place) as control:
-            passwords.insert(0, await control.regions.master_password(spec.name))
+            foreign = await control.regions.master_password(spec.name)
+        passwords.insert(0, salted(foreign, salt_of(spec)))
     logins = [
         Login(
             engine=spec.engine or POSTGRES,
@@ -49,7 +55,7 @@ async def log_in(place: RemoteCluster, entry: CatalogEntry, address: tuple[str, 
             password=password,
             major=spec.major,
         )
-        for password in dict.fromkeys([*passwords, *_from_file()])
+        for password in dict.fromkeys(passwords)
     ]
     if not logins:
         raise BadUsage(
@@ -72,9 +78,9 @@ def _from_file() -> list[str]:
     return [path.read_text().strip()] if path.is_file() else []
 
 
-def _from_secrets(place: RemoteCluster, owners: Sequence[str]) -> list[str]:
+def _from_secrets(place: RemoteCluster, owners: Sequence[str]) -> dict[str, list[str]]:
     """The current and former master passwords in the Secrets Manager secrets of the clusters
-    `owners`.
+    `owners`, by cluster.
     """
     variables = dict(environment(place))
     if place.identity:  # the shell may have the variables of another fleet
@@ -87,8 +93,7 @@ def _from_secrets(place: RemoteCluster, owners: Sequence[str]) -> list[str]:
             for cluster in aws.every_page("rds", "describe_db_clusters")["DBClusters"]
             if "MasterUserSecret" in cluster and cluster["MasterUsername"] == MASTER_USER
         }
-        arns = [secrets[owner] for owner in dict.fromkeys(owners) if owner in secrets]
-        return [password for arn in arns for password in _versions(aws, arn)]
+        return {name: [*_versions(aws, arn)] for name, arn in secrets.items() if name in owners}
 
 
 def _versions(aws: AwsClient, arn: str) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""Gives a writer's database the master password of the fleet that it belongs to."""
+"""Gives a writer's database the password that its cluster has for the user `boreal`."""
 
 from __future__ import annotations
 
@@ -16,19 +16,21 @@ async def follow_fleet(
     incarnation: Incarnation,
     spawn: Spawn,
 ) -> None:
-    """Call `adopt` to set the master password now, and again whenever the cluster's fleet changes.
+    """Call `adopt` to set the master password now, and again whenever the cluster's fleet or
+    password salt changes.
 
     The fleet changes, for example, at the end of a global cluster.
     """
 
-    async def apply(cluster: ClusterIdentity) -> None:
+    async def apply() -> ClusterIdentity:
+        cluster = orders.cluster
         await adopt(cluster)
         incarnation.password_fleet = cluster.fleet
+        return cluster
 
-    async def follow() -> NoReturn:
+    async def follow(applied: ClusterIdentity) -> NoReturn:
         while True:
-            await orders.await_other_fleet(incarnation.password_fleet)
-            await apply(orders.cluster)
+            await orders.await_other_password(applied.password_id)
+            applied = await apply()
 
-    await apply(orders.cluster)
-    spawn(follow(), "master password")
+    spawn(follow(await apply()), "master password")

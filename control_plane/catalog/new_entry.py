@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from boreal.model.identifiers import ask_for_aurora_version, aurora_version_of
+from boreal.model.password_salt import complete_salt
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Origin
 from control_plane.catalog.store import Catalog, new_uid, now_ms
 from control_plane.catalog.upgrades import choice
@@ -20,6 +21,8 @@ def stamp(spec: ClusterSpec, source: ClusterSpec | None, catalog: Catalog, build
         ask_for_aurora_version(spec, aurora_version_of(source))
         if spec.snapshot and source.HasField("capacity"):  # for the clusters restored from it
             spec.capacity.CopyFrom(source.capacity)
+    if not spec.origin.global_cluster:  # a secondary has the salt of its primary
+        complete_salt(spec, catalog.ancestors(spec))
     if not spec.snapshot:
         choice.follow_fleet(spec, builds.default_for(spec))
     if spec.snapshot and not spec.backup_retention_days:

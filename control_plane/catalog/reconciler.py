@@ -13,10 +13,11 @@ from contextlib import suppress
 from copy import deepcopy
 from typing import Final
 
-from boreal.client.blue_green import is_deployed
+from boreal.client.blue_green import is_deployed, replicating_id
 from boreal.client.capacity import add_instance
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BadUsage, BorealError, NotNow
+from boreal.model.password_salt import complete_salt
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec, Placement
 from boreal.types import InstanceName
@@ -32,6 +33,7 @@ from control_plane.catalog.upgrades.driver import UpgradeDriver
 from control_plane.catalog.validation import is_branch
 from control_plane.cluster.event_recorder import EventRecorder, format_time
 from control_plane.cluster.events import EventKind
+from control_plane.cluster.membership import Stage
 from control_plane.runtime import Runtime
 
 _UNSETTLED_S: Final = 0.25
@@ -158,10 +160,20 @@ class Reconciler:
             follow_fleet(spec, self._runtime.builds.default_for(spec))
             complete_capacity(spec)
             complete_fleet(spec, before)
+            self._complete_salt(spec)
         if spec != before or not spec.generation:
             entry.save(spec)
         if pending:
             await self._runtime.remove_pending_change(pending)
+
+    def _complete_salt(self, spec: ClusterSpec) -> None:
+        """Add the password salt that a spec of an earlier release lacks.
+
+        A secondary has its primary's, and the roles of a blue/green deployment must stay equal.
+        """
+        membership = self._service.state.current.membership
+        if (membership.stage is Stage.ALONE or membership.is_primary) and not replicating_id(spec):
+            complete_salt(spec, self._catalog.ancestors(spec))
 
     def _follow_members(self, spec: ClusterSpec) -> None:
         """Add unlisted instances that send heartbeats to `spec`, and remove those that ended."""

@@ -213,6 +213,15 @@ class Catalog:
             return entry
         raise BadUsage(f"there is no cluster {name[:80]!r}; there are: {', '.join(self._entries)}")
 
+    def ancestors(self, spec: ClusterSpec) -> Iterator[ClusterSpec]:
+        """The specs of a copy's source, of that one's source and so on, as far as they exist."""
+        for _ in self._entries:  # a bound: the catalog may have been recovered from anywhere
+            uid = spec.origin.source_uid or spec.origin.archive.backup
+            if not uid or not (source := next((x for x in self if x.spec.uid == uid), None)):
+                return
+            spec = source.spec
+            yield spec
+
     def add(self, spec: ClusterSpec) -> Entry:
         """Store a validated spec. After a crash there is either no store or one with the spec."""
         draft = self._others / f".{spec.name}-{uuid.uuid4().hex}"

@@ -68,6 +68,7 @@ def take(member: Member, region: str, message: Exchange) -> None:
     # A tail's snapshot needs the settings with which its WAL was written.
     if is_current and member.membership.is_secondary and member.membership.stage not in REJOINING:
         member.follow_settings(message.settings)
+        member.follow_password_salt(message.password_salt)
     member.advance()
 
 

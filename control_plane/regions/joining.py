@@ -8,6 +8,7 @@ from dataclasses import replace
 from boreal.engines import majors
 from boreal.errors import BadUsage, MalformedRequest, NotNow
 from boreal.model.identifiers import ask_for_aurora_version, aurora_version_of
+from boreal.model.password_salt import complete_salt, salt_of
 from boreal.model.regions import SAME_REGION, display_name, display_region
 from boreal.rpc.generated import regions_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogQuery, ClusterSpec
@@ -103,6 +104,7 @@ class Joining:
         origin.source_uid, spec.engine = source.spec.uid, source.spec.engine
         spec.major, spec.like_aurora = source.spec.major, mode_of(spec, source.spec)
         ask_for_aurora_version(spec, aurora_version_of(source.spec))
+        complete_salt(spec, [source.spec])
         spec.encrypted |= source.state.encrypted
 
     def _place_in(self, record: regions_pb2.GlobalCluster) -> tuple[str, list[str]]:
@@ -166,6 +168,7 @@ class Joining:
         if joined.record.like_aurora:
             entry.inherit_like_aurora()
         member.follow_settings(joined.settings)
+        member.follow_password_salt(joined.password_salt)
         entry.restore = None
         member.commit(transitions.joined(joined, self._links.fleet))
 
@@ -202,4 +205,5 @@ class Joining:
             cluster_id=member.membership.cluster_id or identity.id,
             fleet=membership.fleet or self._links.fleet,
             master_password=membership.master_password if membership.fleet else own_password,
+            password_salt=salt_of(member.entry.spec),
         )

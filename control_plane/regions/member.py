@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
+from copy import deepcopy
 from dataclasses import dataclass, field
 from typing import Final
 
 from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import Internal
+from boreal.model.password_salt import salt_of, set_salt
 from boreal.model.regions import member_region
 from boreal.observability import logs
 from boreal.quorum.terms import term_start
@@ -112,6 +114,13 @@ class Member:
         if dict(settings) != self._followed_settings:
             self.entry.service.follow_settings(settings, self.entry.spec.engine)
             self._followed_settings = dict(settings)
+
+    def follow_password_salt(self, salt: str) -> None:
+        """Adopt the primary's password salt if it has changed."""
+        if salt != salt_of(self.entry.spec):
+            spec = deepcopy(self.entry.spec)
+            set_salt(spec, salt)
+            self.entry.save(spec)
 
     # --- transitions -----------------------------------------------------------------------------
 

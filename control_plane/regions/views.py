@@ -10,6 +10,7 @@ from typing import Final
 
 from boreal.model.eviction import eviction_limit_mib
 from boreal.model.identifiers import identifier_of
+from boreal.model.password_salt import salt_of
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.generated.catalog_pb2 import InstancePlacement, Placement
 from boreal.rpc.generated.region_messages_pb2 import Exchange
@@ -101,6 +102,7 @@ def exchange(member: Member) -> Exchange:
     message = Exchange(record=membership.record, state=own_state(member))
     if membership.is_primary:
         message.settings.update(member.entry.service.settings)
+        message.password_salt = salt_of(member.entry.spec)
         if membership.change is not Change.NONE:
             message.change = GlobalClusterState.Change.Value(membership.change.name)
             message.from_region, message.to_region = membership.from_region, membership.to_region

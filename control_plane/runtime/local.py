@@ -39,6 +39,7 @@ from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.local.tls_files import certify
 from boreal.model.identifiers import aurora_version_of
 from boreal.model.instance_size import Size, read_size, write_size
+from boreal.model.password_salt import salt_of
 from boreal.names import CLUSTER_QUOTA, ENDPOINTS, FIRST, REPLICATOR, WAREHOUSE
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSize, InstanceSpec, Placement
@@ -303,11 +304,20 @@ def _allocate(instance: InstanceSpec, config: ClusterConfig) -> ClusterConfig:
 
 
 def _as_in_catalog(config: ClusterConfig, spec: ClusterSpec) -> ClusterConfig:
-    """Copy the spec's versions and mode to cluster.json, for commands that read only that."""
-    major, mode, version = spec.major, spec.like_aurora, aurora_version_of(spec)
-    if (config.major, config.like_aurora, config.aurora_version) != (major, mode, version):
+    """Copy the spec's versions, mode and salt to cluster.json, for commands that read only that."""
+
+    def updated(stored: ClusterConfig) -> ClusterConfig:
+        return replace(
+            stored,
+            major=spec.major,
+            like_aurora=spec.like_aurora,
+            aurora_version=aurora_version_of(spec),
+            password_salt=salt_of(spec),
+        )
+
+    if updated(config) != config:
         with cluster.editing(config.data_dir) as current:
-            config = replace(current, major=major, like_aurora=mode, aurora_version=version)
+            config = updated(current)
             config.save()
     return config
 

@@ -11,6 +11,7 @@ from boreal.client.control import ControlClient, if_reachable
 from boreal.errors import UnknownOutcome, Unreachable
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
+from boreal.model.password_salt import salt_of
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 
 _POLL_S: Final = 0.2
@@ -34,10 +35,15 @@ async def refresh(config: ClusterConfig, control: ControlClient) -> ClusterConfi
     except (Unreachable, UnknownOutcome):
         return cluster.load(config.data_dir)
     config = cluster.load(config.data_dir)
-    if (config.secondary, config.foreign_password) == (is_secondary(entry), password):
+    secondary, salt = is_secondary(entry), salt_of(entry.spec)
+    if (config.secondary, config.foreign_password, config.password_salt) == (
+        secondary,
+        password,
+        salt,
+    ):
         return config
     with cluster.editing(config.data_dir) as before:
-        config = replace(before, secondary=is_secondary(entry), foreign_password=password)
+        config = replace(before, secondary=secondary, foreign_password=password, password_salt=salt)
         config.save()
     return config
 

@@ -978,6 +978,8 @@ class ClusterIdentity(_message.Message):
     FOREIGN_FIELD_NUMBER: _builtins.int
     FLEET_FIELD_NUMBER: _builtins.int
     BLUE_GREEN_FIELD_NUMBER: _builtins.int
+    PASSWORD_SALT_FIELD_NUMBER: _builtins.int
+    FOREIGN_PASSWORD_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """of the cluster's first volume: backtracks keep it, a clone has another"""
     inherited: _builtins.bool
@@ -994,6 +996,12 @@ class ClusterIdentity(_message.Message):
     """
     blue_green: _builtins.str
     """The blue/green deployment that the cluster is a part of. A writer removes what others have left."""
+    password_salt: _builtins.str
+    """With a salt, the master user has a password that is derived from that of `fleet`
+    (boreal.model.password_salt). Every writer records a digest of the salt with the fleet's id.
+    """
+    foreign_password: _builtins.str
+    """the password of `fleet`, if that is not the instance's own"""
     def __init__(
         self,
         *,
@@ -1002,10 +1010,12 @@ class ClusterIdentity(_message.Message):
         foreign: _builtins.bool = ...,
         fleet: _builtins.str = ...,
         blue_green: _builtins.str = ...,
+        password_salt: _builtins.str = ...,
+        foreign_password: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["blue_green", b"blue_green", "fleet", b"fleet", "foreign", b"foreign", "id", b"id", "inherited", b"inherited"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["blue_green", b"blue_green", "fleet", b"fleet", "foreign", b"foreign", "foreign_password", b"foreign_password", "id", b"id", "inherited", b"inherited", "password_salt", b"password_salt"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

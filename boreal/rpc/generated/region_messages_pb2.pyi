@@ -201,6 +201,7 @@ class Exchange(_message.Message):
     CHANGE_FIELD_NUMBER: _builtins.int
     FROM_REGION_FIELD_NUMBER: _builtins.int
     TO_REGION_FIELD_NUMBER: _builtins.int
+    PASSWORD_SALT_FIELD_NUMBER: _builtins.int
     receiver_uid: _builtins.str
     """in the request: ClusterSpec.uid of the member that is meant"""
     gone: _builtins.bool
@@ -208,6 +209,8 @@ class Exchange(_message.Message):
     change: _regions_pb2.GlobalClusterState.Change.ValueType
     from_region: _builtins.str
     to_region: _builtins.str
+    password_salt: _builtins.str
+    """ClusterIdentity.password_salt"""
     @_builtins.property
     def record(self) -> _regions_pb2.GlobalCluster: ...
     @_builtins.property
@@ -229,10 +232,11 @@ class Exchange(_message.Message):
         change: _regions_pb2.GlobalClusterState.Change.ValueType = ...,
         from_region: _builtins.str = ...,
         to_region: _builtins.str = ...,
+        password_salt: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["record", b"record", "state", b"state"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "from_region", b"from_region", "gone", b"gone", "receiver_uid", b"receiver_uid", "record", b"record", "settings", b"settings", "state", b"state", "to_region", b"to_region"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "from_region", b"from_region", "gone", b"gone", "password_salt", b"password_salt", "receiver_uid", b"receiver_uid", "record", b"record", "settings", b"settings", "state", b"state", "to_region", b"to_region"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -327,10 +331,12 @@ class Joined(_message.Message):
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     FLEET_FIELD_NUMBER: _builtins.int
     MASTER_PASSWORD_FIELD_NUMBER: _builtins.int
+    PASSWORD_SALT_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     """ClusterIdentity and the master password of the fleet where the database began."""
     fleet: _builtins.str
     master_password: _builtins.str
+    password_salt: _builtins.str
     @_builtins.property
     def record(self) -> _regions_pb2.GlobalCluster: ...
     @_builtins.property
@@ -343,10 +349,11 @@ class Joined(_message.Message):
         cluster_id: _builtins.str = ...,
         fleet: _builtins.str = ...,
         master_password: _builtins.str = ...,
+        password_salt: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "fleet", b"fleet", "master_password", b"master_password", "record", b"record", "settings", b"settings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "fleet", b"fleet", "master_password", b"master_password", "password_salt", b"password_salt", "record", b"record", "settings", b"settings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

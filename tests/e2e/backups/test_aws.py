@@ -11,6 +11,7 @@ import asyncio
 import json
 from contextlib import closing
 from datetime import UTC, datetime
+from urllib.parse import urlsplit
 
 import psycopg
 import pymysql
@@ -82,6 +83,13 @@ class User:
             cursor.execute(statement)
             return sorted(row[0] for row in cursor.fetchall()) if cursor.description else []
 
+    def check_own_login(self, name):
+        """`boreal dsn` opens the cluster, and the password of `main` does not."""
+        own = urlsplit(self.fleet.boreal("dsn", "--cluster", name).strip()).password
+        assert self.sql(name, "select 1", own, "boreal") == [1]
+        with pytest.raises((psycopg.Error, pymysql.Error), match=r"password|Access denied"):
+            self.sql(name, "select 1", self.fleet.config.password, "boreal")
+
     def retained(self, name):
         asked = [{"Name": "db-cluster-id", "Values": [name]}]
         found = self.rds.describe_db_cluster_automated_backups(Filters=asked)
@@ -114,6 +122,7 @@ def test_a_deleted_cluster_is_restored_to_a_time_and_then_deleted_for_good(fleet
     rds = user.rds
     created = user.create(app, engine, BackupRetentionPeriod=3, StorageEncrypted=True)
     assert backups_named(fleet, app)[0]["master_key"]
+    user.check_own_login(app)
     rds.modify_db_cluster(DBClusterIdentifier=app, BackupRetentionPeriod=5)
     user.sql(app, "insert into t values (1)")
     then, first_password = now(), user.password(app)
@@ -134,6 +143,7 @@ def test_a_deleted_cluster_is_restored_to_a_time_and_then_deleted_for_good(fleet
     assert user.start(again)["StorageEncrypted"]
     assert user.password(again) == first_password
     assert user.sql(again, "select n from t") == [1]
+    user.check_own_login(again)
 
     rds.delete_db_cluster_automated_backup(DbClusterResourceId=backup["DbClusterResourceId"])
     until(lambda: not user.retained(app), "the retained backup to be deleted")
@@ -183,6 +193,7 @@ def test_a_new_fleet_restores_what_a_lost_one_left(engine):
             )
             assert "MasterUserSecret" not in user.start("app")
             assert user.sql("app", "select n from t", password) == [1, 2]
+            user.check_own_login("app")
             rds.modify_db_cluster(DBClusterIdentifier="app", ManageMasterUserPassword=True)
             assert user.password("app") != password
             assert user.sql("app", "select n from t") == [1, 2]

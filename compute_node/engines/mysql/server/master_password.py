@@ -1,8 +1,9 @@
-"""Replacing the master user's password in a database that came from another fleet.
+"""Replacing the master user's password in a database that has another fleet's or salt's.
 
-An attribute of the admin account, which no user can change, records the fleet. A writer that finds
-another fleet there sets this fleet's password, and then records its own. So the next writer does it
-again after a crash, and on a clone, snapshot or backtrack of a state before that, but never later.
+An attribute of the admin account, which no user can change, records a `password_id` of
+`ClusterIdentity`. A writer that finds another one there sets its cluster's password, and then
+records its own. So the next writer does it again after a crash, and on a clone, snapshot or
+backtrack of a state before that, but never later.
 """
 
 from __future__ import annotations
@@ -21,21 +22,25 @@ _log = logs.Log()
 
 
 async def adopt(mysqld: Mysqld, cluster: ClusterIdentity, password: str) -> None:
-    """Set the master user's password to `password` if the database came from another fleet."""
+    """Give the master user the cluster's password if the database has another fleet's or salt's.
+
+    `password` is that of the instance's own fleet.
+    """
     ((recorded,),) = await mysqld.session.execute(_RECORDED, (ADMIN,))
-    if not cluster.fleet or recorded == cluster.fleet:
+    if not cluster.fleet or recorded == cluster.password_id:
         return
     with mysqld.own_session() as session:
-        if cluster.is_from_elsewhere(recorded):
+        if cluster.lacks_password(recorded):
             # In the binlog, for readers that have already started. It gets only the hash.
             await session.execute("ALTER USER IF EXISTS %s DISCARD OLD PASSWORD", (MASTER,))
             await session.execute(
                 "ALTER USER IF EXISTS %s IDENTIFIED BY %s ACCOUNT UNLOCK"
                 " PASSWORD HISTORY 0 PASSWORD REUSE INTERVAL 0 DAY",
-                (MASTER, password),
+                (MASTER, cluster.password(password)),
             )
-            _log.info("the database came from elsewhere; the master user has this fleet's password")
+            _log.info("the master user has this cluster's password now")
         await session.execute("SET SESSION sql_log_bin = OFF")
         await session.execute(
-            "ALTER USER %s@localhost ATTRIBUTE %s", (ADMIN, json.dumps({"fleet": cluster.fleet}))
+            "ALTER USER %s@localhost ATTRIBUTE %s",
+            (ADMIN, json.dumps({"fleet": cluster.password_id})),
         )

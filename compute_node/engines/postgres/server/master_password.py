@@ -1,8 +1,8 @@
-"""Replacing the master user's password in a database that came from another fleet.
+"""Replacing the master user's password in a database that has another fleet's or salt's.
 
-The catalogs record which fleet they belong to. A writer that finds another fleet there sets this
-fleet's password and records its own, in one transaction. So the next writer does it again after a
-crash, and on a clone, snapshot or backtrack of a state before that commit, but never later.
+The catalogs record a `ClusterIdentity.password_id`. A writer that finds another one there sets its
+cluster's password and records its own, in one transaction. So the next writer does it again after
+a crash, and on a clone, snapshot or backtrack of a state before that commit, but never later.
 """
 
 from __future__ import annotations
@@ -32,19 +32,22 @@ _log = logs.Log()
 
 
 async def adopt(server: AdminSessions, cluster: ClusterIdentity, password: str) -> None:
-    """Set the master user's password to `password` if the database came from another fleet."""
+    """Give the master user the cluster's password if the database has another fleet's or salt's.
+
+    `password` is that of the instance's own fleet.
+    """
     session = await server.session()
     recorded = await catalog.recorded(session, _FLEET_ID)
-    if not cluster.fleet or recorded == cluster.fleet:
+    if not cluster.fleet or recorded == cluster.password_id:
         return
-    if not cluster.is_from_elsewhere(recorded):
-        await catalog.record(session, _FLEET_ID, cluster.fleet)
+    if not cluster.lacks_password(recorded):
+        await catalog.record(session, _FLEET_ID, cluster.password_id)
         return
     try:
         async with server.connect(session.info.dbname) as connection, connection.transaction():
             await connection.execute(catalog.LOCK_TIMEOUT)
-            await set_password(connection, password)
-            await catalog.record(connection, _FLEET_ID, cluster.fleet)
+            await set_password(connection, cluster.password(password))
+            await catalog.record(connection, _FLEET_ID, cluster.password_id)
     except psycopg.errors.LockNotAvailable:
         # Clients must be admitted all the same: only they can end that transaction.
         _log.error(
@@ -52,7 +55,7 @@ async def adopt(server: AdminSessions, cluster: ClusterIdentity, password: str) 
             "changed that role. End it (see pg_prepared_xacts), then restart the writer"
         )
         return
-    _log.info("the database came from elsewhere; the master user has this fleet's password now")
+    _log.info("the master user has this cluster's password now")
 
 
 async def set_password(connection: Connection, password: str, role: str = MASTER) -> None:

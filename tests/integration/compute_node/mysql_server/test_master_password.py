@@ -1,4 +1,4 @@
-"""Goal: a database from another fleet gets this fleet's master password, and only once.
+"""Goal: a database from another fleet or with another salt gets its cluster's password, once.
 
 Method: `adopt` runs on a real server, as at each start of a writer. Logins show the password.
 """
@@ -6,6 +6,7 @@ Method: `adopt` runs on a real server, as at each start of a writer. Logins show
 import pymysql
 import pytest
 
+from boreal.security.salted_password import salted
 from compute_node.config import ADMIN, MASTER
 from compute_node.engines.mysql.server.master_password import adopt
 from compute_node.orders import ClusterIdentity
@@ -48,6 +49,24 @@ async def test_another_fleets_passwords_are_replaced_once(server, admin):
     await admin("alter user %s identified by 'chosen-later'", (MASTER,))
     await adopt(server, ClusterIdentity(fleet="new", foreign=True), "ours")
     server.connect(password="chosen-later").close()
+
+
+async def test_a_salt_replaces_the_fleets_password_also_in_a_stored_database(server):
+    await adopt(server, ClusterIdentity(fleet="own"), PASSWORD)
+    own = ClusterIdentity(fleet="own", password_salt="salt")
+    await adopt(server, own, PASSWORD)
+    with pytest.raises(pymysql.OperationalError, match="Access denied"):
+        server.connect(password=PASSWORD)
+    before = gtids(server, salted(PASSWORD, "salt"))
+    await adopt(server, own, PASSWORD)
+    assert gtids(server, salted(PASSWORD, "salt")) == before
+
+
+async def test_a_promoted_secondary_derives_it_from_the_primarys_fleet(server):
+    await adopt(
+        server, ClusterIdentity(fleet="x", password_salt="s", foreign_password="x's"), "y's"
+    )
+    server.connect(password=salted("x's", "s")).close()
 
 
 async def test_a_foreign_database_that_records_no_fleet_gets_the_password(server):
