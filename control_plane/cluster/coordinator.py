@@ -238,9 +238,11 @@ class Coordinator:
         switch = VolumeSwitch(
             volume=self._name_volume(), parent=parent, wanted=wanted, started_ms=now_ms
         )
+        is_backtrack = self._state.current.is_backtrack(switch)
+        recorded = (self._events.backtrack_started(switch),) if is_backtrack else ()
         self._state.begin_volume_switch(
             switch,
-            self._events.backtrack_started(switch),
+            *recorded,
             foreign=parent in source.foreign_volumes,
             group=source.group,
         )

@@ -138,7 +138,7 @@ class DecisionExecutor:
             raise Internal(f"epoch {decision.epoch} is not the last one: {writer}")
         switch = self._state.current.switch
         arrives = switch is not None and switch.stage is SwitchStage.ARRIVING
-        is_backtrack = switch and arrives and not switch.adopts
+        is_backtrack = switch and arrives and self._state.current.is_backtrack(switch)
         recorded = (self._events.moved(switch, writer),) if switch and is_backtrack else ()
         self._state.note_service(
             decision.epoch,

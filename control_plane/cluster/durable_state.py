@@ -101,6 +101,13 @@ class DurableState:
         branch = self.branches.get(volume)
         return branch.point.lsn if branch and branch.point else None
 
+    def is_backtrack(self, switch: VolumeSwitch) -> bool:
+        """Whether a volume switch leads to an earlier state of this cluster.
+
+        That of a clone, a snapshot or a blue/green switchover leads to another cluster's state.
+        """
+        return not switch.adopts and switch.parent in self.known_volumes
+
 
 def read_state(db: sqlite3.Connection) -> DurableState:
     """Read a cluster's whole durable state from its store."""

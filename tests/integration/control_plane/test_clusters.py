@@ -54,6 +54,21 @@ async def test_a_clone_of_the_present_and_one_of_a_time(fleet: Fleet) -> None:
     assert found["main"].volume_id == first
 
 
+async def test_a_clone_and_a_snapshot_list_no_backtrack(fleet: Fleet) -> None:
+    await fleet.create("kept", snapshot=True)
+    await fleet.create("dev", "kept")
+    assert (await fleet.order("dev")).kind == control_pb2.Order.WRITE
+    serves = fleet.writer.request(compute_pb2.WRITER)
+    serves.cluster = "dev"
+    await fleet.stub.ComputeHeartbeat(serves, timeout=TIMEOUT_S)
+    for name in ("kept", "dev"):
+        request = control_pb2.ListEventsRequest(cluster=name)
+        events = (await fleet.stub.ListEvents(request, timeout=TIMEOUT_S)).events
+        kinds = [control_pb2.Event.Kind.Name(each.kind) for each in events]
+        assert "VOLUME_CREATED" in kinds
+        assert not [each for each in kinds if each.startswith("BACKTRACK")]
+
+
 async def test_a_clone_of_the_present_begins_with_a_new_bundle(fleet: Fleet) -> None:
     """Else its instance would replay all that was written since the last one."""
 
