@@ -1,6 +1,10 @@
 """Who may use the console: one-time login links, and the checks on every request.
 
 A logged-in browser has all rights of the user who started the console.
+
+Other accounts of this machine can learn two secrets: the link in the arguments of a browser that
+the console started, and the cookie, which a browser sends to every port of its host. So each works
+only for one account.
 """
 
 from __future__ import annotations
@@ -10,6 +14,7 @@ import secrets
 import time
 from collections import deque
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -17,6 +22,8 @@ from starlette.datastructures import MutableHeaders
 from starlette.requests import HTTPConnection
 from starlette.responses import HTMLResponse, PlainTextResponse, Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from boreal_console.peer_account import peer_account
 
 LINK_LIFE_S: Final = 600
 _MOST_LINKS: Final = 16
@@ -49,6 +56,13 @@ _LOGGED_OUT: Final = _PAGE.format(
 )
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Link:
+    expires_at: float
+    only_for: int | None
+    """The user id that the link is for; None if it works for whoever has it."""
+
+
 class Logins:
     """The console's unused login links and its sessions.
 
@@ -57,29 +71,31 @@ class Logins:
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
-        self._links: dict[str, float] = {}
-        self._sessions: deque[str] = deque(maxlen=_MOST_SESSIONS)
+        self._links: dict[str, _Link] = {}
+        self._sessions: deque[tuple[str, int | None]] = deque(maxlen=_MOST_SESSIONS)
+        """Each session's secret, and the account that logged in; None for another machine."""
 
-    def new_token(self) -> str:
-        """Create a one-time login link, and return its secret token."""
+    def new_token(self, *, only_for: int | None = None) -> str:
+        """Create a one-time login link, for one user id or for anyone, and return its token."""
         if len(self._links) == _MOST_LINKS:
             del self._links[next(iter(self._links))]
         token = secrets.token_urlsafe(24)
-        self._links[token] = self._clock() + LINK_LIFE_S
+        self._links[token] = _Link(expires_at=self._clock() + LINK_LIFE_S, only_for=only_for)
         return token
 
-    def redeem(self, token: str) -> str | None:
+    def redeem(self, token: str, account: int | None) -> str | None:
         """Use up a login link's token; return the new session's secret, or None if the token is not
-        valid.
+        valid for `account`, the user id of the client; that is None on another machine.
         """
-        if not _is_among(token, self._links) or self._links.pop(token) < self._clock():
+        usable = (each for each, link in self._links.items() if link.only_for in {None, account})
+        if not _is_among(token, usable) or self._links.pop(token).expires_at < self._clock():
             return None
-        self._sessions.append(secrets.token_urlsafe(32))
-        return self._sessions[-1]
+        self._sessions.append((secret := secrets.token_urlsafe(32), account))
+        return secret
 
-    def is_session(self, secret: str) -> bool:
-        """Whether `secret` belongs to a logged-in session."""
-        return _is_among(secret, self._sessions)
+    def is_session(self, secret: str, account: int | None) -> bool:
+        """Whether `secret` belongs to a session that `account` has logged in."""
+        return _is_among(secret, (each for each, owner in self._sessions if owner == account))
 
 
 def _is_among(given: str, known: Iterable[str]) -> bool:
@@ -130,10 +146,12 @@ class Guard:
             return PlainTextResponse("The console is not served under this host name.\n", 403)
         if not _is_own_origin(request):
             return PlainTextResponse("The console takes no requests from other sites.\n", 403)
-        logged_in = self._logins.is_session(request.cookies.get(self._cookie, ""))
+        client, server = request.scope.get("client"), request.scope.get("server")
+        account = peer_account(client, server) if client and server else None
+        logged_in = self._logins.is_session(request.cookies.get(self._cookie, ""), account)
         if request.scope["path"] == "/login" and request.scope.get("method") == "GET":
             answer = HTMLResponse(_LOGGED_IN, headers={"Cache-Control": "no-store"})
-            if session := self._logins.redeem(request.query_params.get("token", "")):
+            if session := self._logins.redeem(request.query_params.get("token", ""), account):
                 answer.set_cookie(self._cookie, session, httponly=True, samesite="strict")
             if session or logged_in:
                 return answer

@@ -58,9 +58,11 @@ async def serve(
     name = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host)  # noqa: S104 - only compared
     origin = f"http://[{name}]:{port}" if ":" in name else f"http://{name}:{port}"
 
-    def print_link() -> str:
-        say(link := f"{origin}/login?token={logins.new_token()}")
-        return link
+    def new_link(only_for: int | None = None) -> str:
+        return f"{origin}/login?token={logins.new_token(only_for=only_for)}"
+
+    def print_link() -> None:
+        say(new_link())
 
     async with connect(setup.place) as control:
         config = uvicorn.Config(
@@ -76,8 +78,9 @@ async def serve(
             say("Warning: other machines can connect, without TLS. An SSH tunnel is safer.")
         again = _offer_links(print_link)
         say(f"This link logs one browser in. {again} for another; Ctrl-C stops the console.")
-        link = print_link()
+        print_link()
         if browse:  # the listener queues the connection until the server has started
+            link = new_link(only_for=os.geteuid())  # every account can read a browser's arguments
             threading.Thread(target=_browse, args=(link,), daemon=True).start()
         await uvicorn.Server(config).serve([listener])
 

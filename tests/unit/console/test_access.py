@@ -5,10 +5,14 @@ Method: requests go through the guard, in process, to an application that answer
 
 from __future__ import annotations
 
+import os
+import socket
+
 import pytest
 from starlette.responses import PlainTextResponse
 
 from boreal_console.access import LINK_LIFE_S, Guard, Logins
+from boreal_console.peer_account import peer_account
 
 HOST = "127.0.0.1:7400"
 
@@ -20,11 +24,15 @@ async def application(scope, receive, send):
         await PlainTextResponse("content")(scope, receive, send)
 
 
-async def ask(logins, target="/", method="GET", listens="127.0.0.1", **headers):
-    """The first ASGI message of the answer. The method None makes it a websocket."""
+async def ask(logins, target="/", method="GET", listens="127.0.0.1", over=None, **headers):
+    """The first ASGI message of the answer. The method None makes it a websocket.
+
+    The request comes `over` an accepted socket, or else from another machine.
+    """
     path, _, query = target.partition("?")
     scope = {
         **({"type": "http", "method": method} if method else {"type": "websocket"}),
+        **({"client": over.getpeername(), "server": over.getsockname()} if over else {}),
         "path": path,
         "query_string": query.encode(),
         "headers": [
@@ -48,18 +56,55 @@ def logins():
 
 @pytest.fixture
 def cookie(logins):
-    return f"boreal-console-7400={logins.redeem(logins.new_token())}"
+    return f"boreal-console-7400={logins.redeem(logins.new_token(), None)}"
 
 
 def test_a_link_works_once_and_expires():
     now = [0.0]
     logins = Logins(lambda: now[0])
     first, second = logins.new_token(), logins.new_token()
-    assert logins.is_session(logins.redeem(first))
-    assert logins.redeem(first) is None
-    assert not logins.is_session(second)
+    assert logins.is_session(logins.redeem(first, None), None)
+    assert logins.redeem(first, None) is None
+    assert not logins.is_session(second, None)
     now[0] += LINK_LIFE_S + 1
-    assert logins.redeem(second) is None
+    assert logins.redeem(second, None) is None
+
+
+@pytest.fixture
+def connection():
+    """The client's and the server's socket of a connection within this process."""
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        socket.create_connection(listener.getsockname()) as client,
+        listener.accept()[0] as accepted,
+    ):
+        yield client, accepted
+
+
+def test_a_client_has_an_account_until_it_closes(connection):
+    client, accepted = connection
+    ends = accepted.getpeername(), accepted.getsockname()
+    assert peer_account(*ends) == os.geteuid()
+    assert peer_account(("192.0.2.1", ends[0][1]), ends[1]) is None
+    client.close()
+    assert peer_account(*ends) is None
+
+
+async def test_a_browser_s_link_and_cookie_work_for_one_account(logins, connection):
+    _, accepted = connection
+    other = os.geteuid() + 1
+    token = logins.new_token(only_for=other)
+    for over in (accepted, None):
+        assert (await ask(logins, f"/login?token={token}", over=over))["status"] == 401
+    others_cookie = f"boreal-console-7400={logins.redeem(token, other)}"
+    assert "None" not in others_cookie  # the refusals did not use up the link
+    assert (await ask(logins, cookie=others_cookie, over=accepted))["status"] == 401
+
+    link = f"/login?token={logins.new_token(only_for=os.geteuid())}"
+    given = dict((await ask(logins, link, over=accepted))["headers"])[b"set-cookie"]
+    cookie = given.decode().partition(";")[0]
+    assert (await ask(logins, cookie=cookie, over=accepted))["status"] == 200
+    assert (await ask(logins, cookie=cookie))["status"] == 401
 
 
 @pytest.mark.parametrize("target", ["/", "/login", "/login?token=", "/login?token=%C3%A9", "/x.js"])
