@@ -92,6 +92,8 @@ def _name(name: str, entry: CatalogEntry) -> Cell:
 
 def _writer(summary: control_pb2.ClusterSummary, entry: CatalogEntry) -> Cell | str:
     membership = entry.state.membership
+    if entry.state.quorum_problem:
+        return Cell("no write quorum", "bold red")
     if membership.global_cluster and not membership.primary:
         return Cell(f"in {membership.primary_region}", "dim")
     if writer := summary.writer and find_instance(entry.spec, summary.writer):
@@ -165,6 +167,7 @@ def to_json(
             "engine": each.engine or POSTGRES,
             "like_aurora": entries.get(each.name, CatalogEntry()).spec.like_aurora,
             "writer": each.writer or None,
+            "quorum_problem": entries.get(each.name, CatalogEntry()).state.quorum_problem or None,
             "snapshot": each.snapshot,
             "instances_alive": each.instances,
             "postgres_port": port_of(place, each.name, entries),

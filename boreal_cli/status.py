@@ -218,6 +218,7 @@ def to_json(found: Gathered) -> Json:
             "vdl": _lsn(vdl),
         },
         "writer": status.writer or _writer_at_work(found),
+        "quorum_problem": (found.entry.state.quorum_problem or None) if found.entry else None,
         "storage": [_node(found, name, vdl) for name in found.nodes],
         "other_storage": [
             _process(found, name)

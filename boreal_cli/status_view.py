@@ -43,7 +43,12 @@ def to_lines(report: Json, width: int) -> list[Line]:
         [*storage(report, width), *_other_storage(report, width), *_full_disks(report, width)],
         [line(Cell(text, "dim")) for text in legend],
     )
-    return [*headline(report, width), *(each for part in parts for each in (line(), *part))]
+    problem = report.get("quorum_problem")
+    return [
+        *headline(report, width),
+        *wrapped([(problem, "bold red")] if problem else [], width),
+        *(each for part in parts for each in (line(), *part)),
+    ]
 
 
 def headline(report: Json, width: int) -> list[Line]:

@@ -124,6 +124,7 @@ class ClusterService:
         """Take an instance's heartbeat, and long-poll for a new order."""
         member, report = wire.instance(request)
         call = self._coordinator.instance_reported(member, report)
+        self.storage.note_outages()
         self.storage.note_disks()
         self.storage.note_history()
         self.storage.note_evictions(self.instances.last_report(member.name), request)

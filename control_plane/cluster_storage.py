@@ -10,11 +10,17 @@ from boreal.client.history import SHORTENED, is_shortened
 from boreal.errors import DiskFull
 from boreal.model.disk_space import REMEDY, refuses_writes
 from boreal.rpc.generated import control_pb2
-from boreal.types import InstanceName, Lsn
+from boreal.types import InstanceName, Lsn, NodeName
 from control_plane import wire
 from control_plane.cluster.coordinator import Coordinator
 from control_plane.cluster.event_recorder import EventRecorder, unix_ms
 from control_plane.cluster.events import Event, EventKind
+from control_plane.cluster.storage_outages import (
+    MemberHealth,
+    open_outages,
+    outage_events,
+    quorum_problem,
+)
 
 _DISK_EVENTS = EventKind.STORAGE_FULL, EventKind.STORAGE_AVAILABLE
 _SHORTENED_EVERY_MS = 6 * 3600 * 1000
@@ -39,6 +45,8 @@ class ClusterStorage:
         """The message of the last event about the storage nodes' disks; None until it has been
         looked up.
         """
+        self._outages: frozenset[str] | None = None
+        """The losses that the event log has no return for; None until they have been looked up."""
 
     @property
     def membership_epoch(self) -> int:
@@ -131,6 +139,32 @@ class ClusterStorage:
             # With no last heartbeat, the former control plane may have recorded it.
             if last is not None or all(each.epoch != writer.epoch for each in earlier):
                 state.record(EventRecorder(unix_ms).evicted(name, writer.epoch))
+
+    def quorum_problem(self) -> str:
+        """Say why the cluster's storage nodes are too few for a commit; empty if they are not."""
+        return quorum_problem(self._health())
+
+    def note_outages(self) -> None:
+        """Record an event if one of the cluster's storage nodes, or its write quorum, is lost or
+        back.
+        """
+        state = self._coordinator.state
+        if self._outages is None:
+            self._outages = open_outages(state.events_after(0))
+        if events := list(outage_events(self._health(), self._outages, unix_ms())):
+            with suppress(DiskFull):  # the store may be on that disk; the next call tries again
+                state.record(*events)
+                self._outages = open_outages(events, self._outages)
+
+    def _health(self) -> dict[NodeName, MemberHealth]:
+        """Return the health of the nodes that have the cluster's volume; empty without one."""
+        durable = self._coordinator.state.current
+        if durable.volume is None or durable.group is None:
+            return {}
+        return {
+            node.name: MemberHealth(silence=self._nodes.silence(node.name), rebuilding=node.lost)
+            for node in self._nodes.storage_views(durable.group, durable.volume, only=())
+        }
 
     def note_disks(self) -> None:
         """Record an event if disks of the cluster's storage nodes have become full, or all have

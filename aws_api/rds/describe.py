@@ -58,7 +58,7 @@ async def cluster(context: RdsContext, record: Cluster) -> dict[str, Any]:
     """Describe a cluster as the API's DBCluster structure."""
     options, placement = record.options, record.state.placement
     pending = await pending_restart(context, record)
-    status = context.status(record)
+    status = _with_quorum(context.status(record), record)
     established = any(not each.transition and each.status != DELETING for each in record.instances)
     keeps_roles = record.writer or record.is_secondary or record.state.restarts_in_place
     if status == AVAILABLE and established and not keeps_roles:
@@ -92,7 +92,8 @@ async def cluster(context: RdsContext, record: Cluster) -> dict[str, Any]:
         **await _restorable_times(context, record),
         "ActivityStreamStatus": "stopped",
         "StatusInfos": _running_version(record, record.state.engine_version)
-        + _locale_warning(record),
+        + _locale_warning(record)
+        + _quorum_warning(record),
         "HttpEndpointEnabled": context.has_data_api(record),
         "CrossAccountClone": False,
         "LocalWriteForwardingStatus": "disabled",
@@ -133,6 +134,21 @@ def _locale_warning(record: Cluster) -> list[dict[str, Any]]:
     shown = {"StatusType": "locale", "Normal": False, "Status": locales.DEFAULT}
     fell_back = record.spec.locale == locales.DEFAULT and fields_of(record.spec).master_username
     return [{**shown, "Message": locales.FALLBACK}] if fell_back else []
+
+
+def _with_quorum(status: str, record: Cluster) -> str:
+    """The status to show of a cluster or its instance, which is not available without a quorum.
+
+    AWS has no status for that. "modifying" is the one at which its waiters and all of Terraform's
+    go on waiting.
+    """
+    return "modifying" if status == AVAILABLE and record.state.quorum_problem else status
+
+
+def _quorum_warning(record: Cluster) -> list[dict[str, Any]]:
+    """The `StatusInfos` warning for a cluster that has too few storage nodes for a commit."""
+    shown = {"StatusType": "write quorum", "Normal": False, "Status": "lost"}
+    return [{**shown, "Message": problem}] if (problem := record.state.quorum_problem) else []
 
 
 def _percent_copied(record: Cluster | Snapshot) -> int:
@@ -194,7 +210,7 @@ def instance(
         "DBInstanceArn": context.arn("db", record.name),
         "DbiResourceId": record.resource_id,
         "DBClusterIdentifier": owner.name,
-        "DBInstanceStatus": record.status,
+        "DBInstanceStatus": _with_quorum(record.status, owner),
         "InstanceCreateTime": at(record.created_at),
         "Engine": owner.engine.name,
         "EngineVersion": owner.options["EngineVersion"],
@@ -214,7 +230,7 @@ def instance(
         "CustomerOwnedIpEnabled": False,
         AUTO_UPGRADE: auto_upgrade.is_chosen(owner.spec),
         WINDOW: owner.options[WINDOW],
-        "StatusInfos": _running_version(owner, next(versions, "")),
+        "StatusInfos": _running_version(owner, next(versions, "")) + _quorum_warning(owner),
         "LicenseModel": owner.engine.license_model,
         "BackupRetentionPeriod": owner.options["BackupRetentionPeriod"],
         "PreferredBackupWindow": owner.options["PreferredBackupWindow"],

@@ -14,7 +14,7 @@ from boreal.types import format_lsn
 from boreal_console import actions, blue_green, upgrades
 from boreal_console.clone_tree import tree
 from boreal_console.fleet import primary_region_of, shown_name
-from boreal_console.formatting import UNKNOWN, counted, local_time
+from boreal_console.formatting import UNKNOWN, counted, local_time, sentence
 from boreal_console.nodes import (
     BAD,
     GOOD,
@@ -61,6 +61,9 @@ def phase(entry: CatalogEntry) -> Node:
     state = entry.state
     if error := state.error or state.restore.error:
         return node("div", badge("failing", BAD), node(".detail", error))
+    if state.quorum_problem:
+        detail = node(".detail", sentence(state.quorum_problem))
+        return node("div", badge("no write quorum", BAD), detail)
     if entry.spec.snapshot and state.phase == ClusterState.AVAILABLE:
         return badge("snapshot", IDLE)
     return badge(ClusterState.Phase.Name(state.phase).lower(), _TONES.get(state.phase, WARNING))

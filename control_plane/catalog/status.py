@@ -91,6 +91,7 @@ def describe(entry: Entry, builds: Sequence[EngineBuild]) -> CatalogEntry:
         writer=seen.writer,
         last_served_writer=durable.last_served or "",
         restarts_in_place=entry.service.coordinator.output.restarts_in_place,
+        quorum_problem=entry.service.storage.quorum_problem() if _may_commit(entry.spec) else "",
         instances=instances,
         placement=entry.placement,
         held=entry.holds > 0,
@@ -104,6 +105,11 @@ def describe(entry: Entry, builds: Sequence[EngineBuild]) -> CatalogEntry:
         blue_green=entry.deployment,
     )
     return CatalogEntry(spec=entry.spec, state=state)
+
+
+def _may_commit(spec: ClusterSpec) -> bool:
+    """Whether the entry is a cluster that runs, or that a connection would resume."""
+    return not (spec.snapshot or spec.deleting or spec.power == ClusterSpec.STOPPED)
 
 
 def _restore(entry: Entry) -> RestoreState | None:

@@ -99,6 +99,8 @@ _STEPS: Final = (
     "",
     # Likewise: a former major version has its last build, and specs have `like_aurora`.
     "",
+    # Likewise: there are events for lost storage nodes and write quorums, and password salts.
+    "",
 )
 """The SQL migrations, from each schema version to the next. A new store runs them too, so that all
 stores are alike.

@@ -121,7 +121,7 @@ _LOGGED_CATEGORIES: Final = {
     "BACKTRACK": "backtrack",
     "PROMOTED": "migration",
     "UPGRADE": "maintenance",
-    **dict.fromkeys(("STORAGE_DAMAGED", "STORAGE_FULL"), "failure"),
+    **dict.fromkeys(("STORAGE_DAMAGED", "STORAGE_FULL", "WRITE_QUORUM_LOST"), "failure"),
     **dict.fromkeys(("BLUE_GREEN_INVALID", "BLUE_GREEN_SWITCHOVER_FAILED"), "failure"),
 }
 """The event category of a log entry, by the name of its kind or else by that name's first word."""

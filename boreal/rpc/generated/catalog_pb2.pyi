@@ -1737,6 +1737,7 @@ class ClusterState(_message.Message):
     ENCRYPTED_FIELD_NUMBER: _builtins.int
     LAST_SERVED_WRITER_FIELD_NUMBER: _builtins.int
     RESTARTS_IN_PLACE_FIELD_NUMBER: _builtins.int
+    QUORUM_PROBLEM_FIELD_NUMBER: _builtins.int
     ENGINE_VERSION_FIELD_NUMBER: _builtins.int
     PENDING_UPGRADE_FIELD_NUMBER: _builtins.int
     BLUE_GREEN_FIELD_NUMBER: _builtins.int
@@ -1759,6 +1760,10 @@ class ClusterState(_message.Message):
     """during a failover the former writer, until `writer` serves"""
     restarts_in_place: _builtins.bool
     """the writer is restarting, and no other instance takes over"""
+    quorum_problem: _builtins.str
+    """Why no commit can complete, while its storage nodes are fewer than a write quorum; else empty.
+    `phase` does not show that, because the writer keeps its role.
+    """
     engine_version: _builtins.str
     """What the writer, or else a reader, runs, such as 16.14; else that of ClusterSpec.build."""
     @_builtins.property
@@ -1805,13 +1810,14 @@ class ClusterState(_message.Message):
         encrypted: _builtins.bool = ...,
         last_served_writer: _builtins.str = ...,
         restarts_in_place: _builtins.bool = ...,
+        quorum_problem: _builtins.str = ...,
         engine_version: _builtins.str = ...,
         pending_upgrade: Global___PendingUpgrade | None = ...,
         blue_green: Global___BlueGreenState | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "blue_green", b"blue_green", "membership", b"membership", "pending_upgrade", b"pending_upgrade", "placement", b"placement", "restore", b"restore"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "blue_green", b"blue_green", "encrypted", b"encrypted", "engine_version", b"engine_version", "error", b"error", "held", b"held", "instances", b"instances", "last_served_writer", b"last_served_writer", "membership", b"membership", "observed_generation", b"observed_generation", "origin_lsn", b"origin_lsn", "pending_upgrade", b"pending_upgrade", "phase", b"phase", "placement", b"placement", "restarts_in_place", b"restarts_in_place", "restore", b"restore", "volume_id", b"volume_id", "writer", b"writer"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "blue_green", b"blue_green", "encrypted", b"encrypted", "engine_version", b"engine_version", "error", b"error", "held", b"held", "instances", b"instances", "last_served_writer", b"last_served_writer", "membership", b"membership", "observed_generation", b"observed_generation", "origin_lsn", b"origin_lsn", "pending_upgrade", b"pending_upgrade", "phase", b"phase", "placement", b"placement", "quorum_problem", b"quorum_problem", "restarts_in_place", b"restarts_in_place", "restore", b"restore", "volume_id", b"volume_id", "writer", b"writer"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1921,6 +1921,11 @@ class Event(_message.Message):
         BLUE_GREEN_SWITCHOVER_COMPLETED: Event._Kind.ValueType  # 43
         BLUE_GREEN_SWITCHOVER_FAILED: Event._Kind.ValueType  # 44
         BACKTRACK_WINDOW_SHORTENED: Event._Kind.ValueType  # 45
+        STORAGE_NODE_LOST: Event._Kind.ValueType  # 46
+        """`instance` names the storage node, as in the next one"""
+        STORAGE_NODE_BACK: Event._Kind.ValueType  # 47
+        WRITE_QUORUM_LOST: Event._Kind.ValueType  # 48
+        WRITE_QUORUM_BACK: Event._Kind.ValueType  # 49
 
     class Kind(_Kind, metaclass=_KindEnumTypeWrapper): ...
     KIND_UNSPECIFIED: Event.Kind.ValueType  # 0
@@ -1977,6 +1982,11 @@ class Event(_message.Message):
     BLUE_GREEN_SWITCHOVER_COMPLETED: Event.Kind.ValueType  # 43
     BLUE_GREEN_SWITCHOVER_FAILED: Event.Kind.ValueType  # 44
     BACKTRACK_WINDOW_SHORTENED: Event.Kind.ValueType  # 45
+    STORAGE_NODE_LOST: Event.Kind.ValueType  # 46
+    """`instance` names the storage node, as in the next one"""
+    STORAGE_NODE_BACK: Event.Kind.ValueType  # 47
+    WRITE_QUORUM_LOST: Event.Kind.ValueType  # 48
+    WRITE_QUORUM_BACK: Event.Kind.ValueType  # 49
 
     ID_FIELD_NUMBER: _builtins.int
     UNIX_MS_FIELD_NUMBER: _builtins.int

@@ -61,7 +61,8 @@ def await_writer(cluster, *, refuses):
 
 def await_event(cluster, kind):
     def last():
-        return [each["kind"] for each in cluster.events() if "storage" in each["kind"]][-1:]
+        kinds = (each["kind"] for each in cluster.events())
+        return [each for each in kinds if each in {"storage_full", "storage_available"}][-1:]
 
     until(lambda: last() == [kind], kind)
 
