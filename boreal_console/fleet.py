@@ -81,7 +81,7 @@ class Fleet:
         """A cluster as of the last listing. Raises BadUsage if there is none."""
         entry = _cluster(self.known, name) or _cluster(await self.listing(), name)
         if entry is None:
-            raise BadUsage(f"There is no cluster {name!r}. Choose another one.")
+            raise _no_cluster(name)
         return entry
 
     async def identifier(self, name: str) -> str:
@@ -136,12 +136,13 @@ class Fleet:
         return chosen(spec) if spec else ""
 
     def config(self, name: str) -> ClusterConfig | None:
-        """The configuration of a local cluster; None with --control."""
+        """The configuration of a local cluster; None with --control. Raises BadUsage."""
         if not isinstance(place := self.setup.place, ClusterConfig):
             return None
-        return cluster.load(
-            cluster.directory_of(place.fleet.directory, "" if name == FIRST else name)
-        )
+        directory = cluster.directory_of(place.fleet.directory, "" if name == FIRST else name)
+        if name != FIRST and not (directory / "cluster.json").exists():
+            raise _no_cluster(name)
+        return cluster.load(directory)
 
     def processes(self, name: str, instances: Iterable[str]) -> dict[str, ProcessState]:
         """The process states of a local cluster's `instances` and of all storage nodes; empty with
@@ -178,6 +179,10 @@ def primary_region_of(entry: CatalogEntry) -> str:
     """The region that a secondary follows; empty for any other cluster."""
     membership = entry.state.membership
     return "" if membership.primary else membership.primary_region
+
+
+def _no_cluster(name: str) -> BadUsage:
+    return BadUsage(f"There is no cluster {name!r}. It may have been deleted; choose another one.")
 
 
 def _cluster(listing: CatalogListing, name: str) -> CatalogEntry | None:

@@ -5,14 +5,15 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 
-from nicegui import ui
+from nicegui import app, ui
 
 from boreal.errors import BadUsage, BorealError
 from boreal_console.dialogs import command_box, text_input
 from boreal_console.formatting import counted, number, sentence
-from boreal_console.nodes import BAD, GOOD, WARNING, badge, button, card, empty, node, notice
+from boreal_console.nodes import BAD, GOOD, WARNING, Node, badge, button, card, empty, node, notice
 from boreal_console.sql import execution, routes, warehouse
 from boreal_console.sql.execution import (
+    MOST_CHARACTERS,
     MOST_ROWS,
     TEXT_CHARACTERS,
     TIME_LIMIT_S,
@@ -24,6 +25,7 @@ from boreal_console.tab import Tab
 
 _ROWS_PER_PAGE = 50
 _TARGETS_S = 15.0
+_CLUSTER_S = 1.0
 _CELL = """
 <q-td :props="props" :class="{null: props.value === null}">{{ props.value ?? 'NULL' }}</q-td>
 """
@@ -40,6 +42,7 @@ class _Editor:
         self._cancelled: asyncio.Event | None = None
         """The event that cancels the running statement; None while none runs."""
         database = tab.fleet.database(tab.selection.cluster)
+        tab.live(self._cluster_problem, _CLUSTER_S, ui.element("div").classes("contents"))
         with ui.element("section").classes("panel editor").props("aria-label=Editor"):
             with ui.element("div").classes("fields"):
                 self._target = ui.select(
@@ -66,10 +69,42 @@ class _Editor:
             "Statements run on the writer at once, and resume a paused cluster. On a secondary "
             "they run on a reader."
         )
-        with self._output:
-            intro = card("Results", empty("table_rows", "Nothing has run yet", explanation))
-            tab.view(ui.element("div")).show([intro])
+        self._show_no_results("Nothing has run yet", explanation)
         ui.context.client.on_disconnect(self._cancel)
+        ui.timer(0, self._keep_draft, once=True)  # it waits until the browser names its tab
+
+    def _keep_draft(self) -> None:
+        """Fill in what this browser tab last entered for the cluster, and store each change.
+
+        The text comes back together with where it was to run. The draft is only in the console's
+        memory, because SQL can hold secrets. It lacks the password.
+        """
+        draft = app.storage.tab.setdefault(f"editor {self._tab.selection.cluster}", {})
+        inputs = {"text": self._text, "target": self._target, **self._options}
+        del inputs["password"]
+        # A link that names a target must not get the text of another.
+        if not self._text.value and self._target.value in {"", draft.get("target")}:
+            self._target.set_options(self._targets([draft.get("target", "")]))
+            for name, value in draft.items():
+                inputs[name].value = inputs[name].value or value
+
+        def store() -> None:
+            draft.update({name: each.value or "" for name, each in inputs.items()})
+
+        for each in inputs.values():
+            each.on_value_change(store)
+        if self._text.value:
+            store()
+
+    async def _cluster_problem(self) -> list[Node]:
+        """Return a notice if the cluster is gone, or if its commits wait for storage nodes."""
+        if self._tab.selection.warehouse or self._tab.has_outage:
+            return []
+        entry = await self._tab.fleet.entry(self._tab.selection.cluster)
+        if not (problem := entry.state.quorum_problem):
+            return []
+        link = node("a", "Topology", href=self._tab.link("/topology"))
+        return [notice(f"{sentence(problem)}. Cancelling does not undo such a commit.", BAD, link)]
 
     def _targets(self, databases: list[str]) -> dict[str, str]:
         """Return the labels of the editor's targets: the cluster, and the warehouse's databases."""
@@ -113,6 +148,8 @@ class _Editor:
             return
         self._cancelled = asyncio.Event()
         self._show_buttons()
+        # The last run's "done" must not stand beside a commit that waits.
+        self._show_no_results("Running", "The results appear when the text has ended.")
         try:
             outcome, command = await self._execute(text, self._cancelled)
         finally:
@@ -138,6 +175,12 @@ class _Editor:
             refused.error = error.message
             return refused, ""
         return await execution.run(session, text, cancelled), command
+
+    def _show_no_results(self, title: str, explanation: str) -> None:
+        self._output.clear()
+        with self._output:
+            placeholder = card("Results", empty("table_rows", title, explanation))
+            self._tab.view(ui.element("div")).show([placeholder])
 
     def _show(self, outcome: Outcome, command: str) -> None:
         problem = "outcome unknown" if outcome.unknown else "failed"
@@ -180,15 +223,16 @@ class _Editor:
             grid = ui.table(columns=columns, rows=rows, row_key="row", pagination=pages)
             grid.props("flat dense hide-no-data").classes("result")
             grid.add_slot("body-cell", _CELL)
-        self._tab.view(ui.element("div")).show([node("p.quiet", _summary(result))])
+        undone = (badge("rolled back", WARNING), " ") if result.rolled_back else ()
+        self._tab.view(ui.element("div")).show([node("p.quiet", *undone, _summary(result))])
 
 
 def _summary(result: Result) -> str:
     if not result.columns:
         return result.status
-    kept = len(result.rows)
-    return (
-        counted(kept, "row")
-        if kept == result.count
-        else f"The first {kept:,} of {result.count:,} rows"
-    )
+    if (kept := len(result.rows)) == result.count:
+        return counted(kept, "row")
+    limit = f"{MOST_CHARACTERS:,} characters of all results"
+    if kept == MOST_ROWS:
+        limit = f"{MOST_ROWS:,} rows of a result"
+    return f"The first {kept:,} of {result.count:,} rows. The editor shows up to {limit}."

@@ -7,7 +7,8 @@ import secrets
 from collections.abc import Mapping
 from typing import Any
 
-from boreal.client.aws import AwsClient
+from boreal.client.aws import AwsClient, AwsRefusal
+from boreal.errors import UnknownOutcome
 from boreal_console.formatting import counted
 from boreal_console.sql.execution import Outcome
 
@@ -25,7 +26,13 @@ class DataApiSession:
 
     def execute(self, text: str, outcome: Outcome) -> None:
         """Run the text with one ExecuteStatement call, and add its result to `outcome`."""
-        answer = self._call(self._tag + text, includeResultMetadata=True)
+        try:
+            answer = self._call(self._tag + text, includeResultMetadata=True)
+        except AwsRefusal as refusal:
+            if _may_have_committed(refusal):
+                message = f"the statement may have committed: {refusal.message}"
+                raise UnknownOutcome(message) from None
+            raise
         result = outcome.begin(each["label"] for each in answer.get("columnMetadata", ()))
         for record in answer.get("records", ()):
             outcome.add_row(map(_text, record))
@@ -42,6 +49,14 @@ class DataApiSession:
 
     def _call(self, sql: str, **more: Any) -> dict[str, Any]:
         return self._client.call("rds-data", "execute_statement", **self._target, sql=sql, **more)
+
+
+def _may_have_committed(refusal: AwsRefusal) -> bool:
+    """Whether ExecuteStatement can fail in this way although its statement commits."""
+    if refusal.aws_code == "DatabaseErrorException":
+        is_refused = refusal.message.startswith(("ERROR:", "FATAL:"))
+        return not is_refused or "SQLState: 57P" in refusal.message  # its session was ended
+    return refusal.aws_code in {"StatementTimeoutException", "UnsupportedResultException"}
 
 
 def _text(field: Mapping[str, Any]) -> str | None:

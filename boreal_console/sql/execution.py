@@ -17,7 +17,7 @@ MOST_ROWS: Final = 1000
 MOST_RESULTS: Final = 20
 CELL_CHARACTERS: Final = 2000
 MOST_CHARACTERS: Final = 500_000
-"""The most characters that are kept of all result cells together."""
+"""The most characters that are kept of all result cells together, apart from `_OWN_CHARACTERS`."""
 TEXT_CHARACTERS: Final = 60_000
 TIME_LIMIT_S: Final = 45.0
 """How long a run may take before it is cancelled. It equals the Data API's limit."""
@@ -28,6 +28,8 @@ ROLLED_BACK: Final = "The transaction was still open, and was rolled back. End i
 _CANCEL_S: Final = 10.0
 _CANCEL_AGAIN_S: Final = 0.5
 _CELL_OVERHEAD: Final = 8
+_OWN_CHARACTERS: Final = MOST_CHARACTERS // MOST_RESULTS
+"""The characters that each result may keep, however large the earlier ones are."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,7 +53,11 @@ class Result:
     rows: list[list[str | None]] = field(default_factory=list)
     count: int = 0
     """The number of rows returned, including those that were not kept."""
+    characters: int = 0
+    """The size of `rows`, as it counts towards the limits."""
     status: str = ""
+    rolled_back: bool = False
+    """Whether the statement's transaction is known to have been rolled back."""
 
 
 class Outcome:
@@ -71,7 +77,6 @@ class Outcome:
         self.seconds = 0.0
         self.stopping = threading.Event()
         """An event that is set once the run has been cancelled or has timed out."""
-        self._room = MOST_CHARACTERS
 
     def begin(self, columns: Iterable[str] = ()) -> Result:
         """Add an empty result with these columns for the next statement, and return it."""
@@ -83,9 +88,15 @@ class Outcome:
         """Add a row to the last result. `cells` is consumed only if there is room."""
         result = self.results[-1]
         result.count += 1
-        if len(result.rows) < MOST_ROWS and self._room > 0:
+        if len(result.rows) < MOST_ROWS and self._has_room(result):
             result.rows.append(row := [each and _shortened(each) for each in cells])
-            self._room -= sum(len(each or "") + _CELL_OVERHEAD for each in row)
+            result.characters += sum(len(each or "") + _CELL_OVERHEAD for each in row)
+
+    def _has_room(self, result: Result) -> bool:
+        return (
+            result.characters < _OWN_CHARACTERS
+            or sum(each.characters for each in self.results) < MOST_CHARACTERS
+        )
 
     def add_message(self, text: str) -> None:
         """Add a notice or a warning of the server. Only the last `MOST_RESULTS` are kept."""
@@ -125,7 +136,7 @@ async def run(
         waiter.cancel()
         if not work.done():
             if not cancelled.is_set():
-                outcome.add_message(f"Cancelled at the time limit of {limit_s:g} s.")
+                outcome.add_message(f"Asked to cancel, at the time limit of {limit_s:g} s.")
             await _stop(session, outcome, work)
     if work.done():
         work.result()
@@ -161,5 +172,5 @@ async def _stop(session: Session, outcome: Outcome, work: asyncio.Future[None]) 
             outcome.unknown = True
             outcome.error = (
                 f"The server did not confirm the cancellation{problem}. The statement may still "
-                "run, and may commit."
+                "run or wait for its commit, and may yet commit."
             )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Final, TypeAlias
 
 import pymysql
-from pymysql.constants import CLIENT, CR, SERVER_STATUS
+from pymysql.constants import CLIENT, CR, ER, SERVER_STATUS
 from pymysql.converters import encoders
 from pymysql.cursors import SSCursor
 
@@ -24,6 +24,8 @@ from boreal_console.sql.execution import (
 _Connection: TypeAlias = Any
 """A PyMySQL connection. It is untyped because PyMySQL's stubs lack several of its members."""
 _NO_DECODERS: Final[dict[Any, Any]] = dict(encoders)
+_UNKNOWN_OUTCOME: Final = {CR.CR_SERVER_LOST, ER.SERVER_SHUTDOWN, ER.ERROR_DURING_COMMIT}
+"""The errors after which a statement may have committed."""
 
 
 class MysqlSession:
@@ -41,9 +43,13 @@ class MysqlSession:
                 self._running = (connection.thread_id(), _server_of(connection))
                 if outcome.stopping.is_set():
                     raise Failed("cancelled before it began")
-                _collect(connection, text, outcome)
+                try:
+                    _collect(connection, text, outcome)
+                finally:
+                    if _is_in_transaction(connection):
+                        outcome.add_message(ROLLED_BACK)
         except pymysql.MySQLError as error:
-            if self._running and error.args[:1] == (CR.CR_SERVER_LOST,):
+            if self._running and _UNKNOWN_OUTCOME.intersection(error.args[:1]):
                 message = f"the statement may or may not have committed: {_message(error)}"
                 raise UnknownOutcome(message) from None
             raise Failed(_message(error)) from None
@@ -99,12 +105,21 @@ def _collect(connection: _Connection, text: str, outcome: Outcome) -> None:
             if not cursor.nextset():
                 break
     if outcome.stopping.is_set():
-        outcome.add_message("Cancelled. MySQL's SLEEP() and BENCHMARK() then end without an error.")
+        outcome.add_message(
+            "The text ran to its end despite the request to cancel. That only cuts MySQL's "
+            "SLEEP() and BENCHMARK() short."
+        )
     for level, code, message in connection.show_warnings():
         outcome.add_message(f"{level} {code}: {message}")
-    connection.ping(reconnect=False)  # a result set does not update the status
-    if connection.server_status & SERVER_STATUS.SERVER_STATUS_IN_TRANS:
-        outcome.add_message(ROLLED_BACK)
+
+
+def _is_in_transaction(connection: _Connection) -> bool:
+    """Whether a transaction is open; False if the connection is lost."""
+    try:
+        connection.ping(reconnect=False)  # neither a result set nor an error updates the status
+    except pymysql.MySQLError:
+        return False
+    return bool(connection.server_status & SERVER_STATUS.SERVER_STATUS_IN_TRANS)
 
 
 def _text(value: str | bytes | None) -> str | None:

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 import psycopg
-from psycopg.pq import ExecStatus, TransactionStatus
+from psycopg.pq import DiagnosticField, ExecStatus, TransactionStatus
 from psycopg.pq.abc import PGconn, PGresult
 
 from boreal.errors import BadUsage, Failed, UnknownOutcome
@@ -24,7 +24,9 @@ from boreal_console.sql.execution import (
     Outcome,
 )
 
-_COPY: Final = {ExecStatus.COPY_IN, ExecStatus.COPY_OUT, ExecStatus.COPY_BOTH}
+_NO_COPY: Final = "COPY with STDIN or STDOUT does not work here; use `boreal psql`"
+_KEEPS_CHANGES: Final = {"COMMIT", "PREPARE TRANSACTION"}
+"""The command tags after which no error in the text undoes the statements before them."""
 
 
 class PostgresSession:
@@ -49,6 +51,7 @@ class PostgresSession:
             _collect(connection.pgconn, text, outcome)
             if connection.pgconn.transaction_status == TransactionStatus.INTRANS:
                 outcome.add_message(ROLLED_BACK)
+                _mark_rolled_back(outcome)
         except psycopg.Error as error:
             raise UnknownOutcome(f"the statement may or may not have committed: {error}") from None
         finally:
@@ -90,9 +93,16 @@ def _collect(connection: PGconn, text: str, outcome: Outcome) -> None:
     connection.set_single_row_mode()
     current = None
     for part in _results(connection):
-        if part.status in _COPY:
-            raise BadUsage("COPY with STDIN or STDOUT does not work here; use `boreal psql`")
+        if part.status == ExecStatus.COPY_OUT:  # the server runs on, without waiting for us
+            raise UnknownOutcome(f"{_NO_COPY}. The text may have committed nevertheless")
+        if part.status in {ExecStatus.COPY_IN, ExecStatus.COPY_BOTH}:
+            _mark_rolled_back(outcome)
+            raise BadUsage(_NO_COPY)
         if part.status == ExecStatus.FATAL_ERROR:
+            if part.error_field(DiagnosticField.SEVERITY_NONLOCALIZED) != b"ERROR":
+                # The session has ended, perhaps in the middle of its commit.
+                raise psycopg.OperationalError(part.get_error_message())
+            _mark_rolled_back(outcome)
             raise Failed(part.get_error_message())
         columns = range(part.nfields)
         current = current or outcome.begin(_text(part.fname(n)) or "" for n in columns)
@@ -100,6 +110,14 @@ def _collect(connection: PGconn, text: str, outcome: Outcome) -> None:
             outcome.add_row(_text(part.get_value(row, n)) for n in columns)
         if part.status != ExecStatus.SINGLE_TUPLE:
             current.status, current = _text(part.command_status) or "", None
+
+
+def _mark_rolled_back(outcome: Outcome) -> None:
+    """Mark the results since the last commit, whose transaction ends with the connection."""
+    for result in reversed(outcome.results):
+        if result.status in _KEEPS_CHANGES:
+            break
+        result.rolled_back = True
 
 
 def _results(connection: PGconn) -> Iterator[PGresult]:

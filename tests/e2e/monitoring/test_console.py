@@ -193,6 +193,12 @@ async def test_killed_and_frozen_nodes_lose_the_write_quorum(page, fleet, repair
     fleet.boreal("pause", "sn-5")
     await expect(group(page, "Write quorum")).to_contain_text("Lost, 3 of 6")
     await expect(group(page, "Read quorum")).to_contain_text("Held, 3 of 6")
+    await expect(page.get_by_text("write quorum lost")).to_be_visible()
+    await visit(page, "/")
+    await expect(page.get_by_text("no write quorum").first).to_be_visible()
+    await visit(page, "/sql")
+    await expect(page.get_by_role("alert")).to_contain_text("Bring back sn-3, sn-4, sn-5")
+    await visit(page, "/topology")
     fleet.boreal("resume", "sn-5")
     await perform(page, "Resume sn-4")
     await perform(page, "Start sn-3")
@@ -237,6 +243,20 @@ async def test_markup_stays_text(page, database, account):
     await page.get_by_label("Filter").fill('"<script>"')
     await page.wait_for_url(re.compile("filter=%22%3Cscript"))
     await expect(page.locator(".log li").first).to_contain_text(MARKUP)
+
+
+async def test_the_editor_keeps_its_text_and_database_but_no_password(page):
+    entered = {"Database": "postgres", "SQL": "select 1; select 1/0"}
+    await visit(page, "/sql")
+    for label, value in entered.items():
+        await page.get_by_label(label, exact=True).fill(value)
+    results = await run_sql(page, entered["SQL"])
+    await expect(results.get_by_text("rolled back")).to_be_visible()
+    await page.get_by_label("Password").fill("example-only")
+    await visit(page, "/storage")
+    await visit(page, "/sql")
+    for label, value in (entered | {"Password": ""}).items():
+        await expect(page.get_by_label(label, exact=True)).to_have_value(value)
 
 
 async def test_a_chart_s_tooltip_and_an_alarm_s_name_stay_text(page, account):

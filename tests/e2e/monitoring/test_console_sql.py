@@ -9,6 +9,7 @@ import asyncio
 
 import pytest
 
+from boreal.errors import BadUsage
 from boreal_console.fleet import Fleet, Setup
 from boreal_console.sql import execution, routes
 from tests.support.waiting import until_async
@@ -53,6 +54,37 @@ async def test_an_open_transaction_is_rolled_back_with_a_warning(run):
     assert outcome.messages == [execution.ROLLED_BACK]
     outcome = await run("select count(*) from console_open; drop table console_open")
     assert outcome.results[0].rows == [["0"]]
+
+
+async def test_what_an_error_rolls_back_is_shown_so(run, database):
+    outcome = await run(
+        "create table console_undone (n int); begin; insert into console_undone values (1); "
+        "commit; begin; insert into console_undone values (2); select * from missing_table"
+    )
+    if database.engine == "postgres":
+        assert [each.rolled_back for each in outcome.results] == [False] * 4 + [True] * 2
+        outcome = await run("insert into console_undone values (3); select 1/0")
+        assert [each.rolled_back for each in outcome.results] == [True]
+    else:
+        assert outcome.messages == [execution.ROLLED_BACK]
+    assert not outcome.unknown
+    outcome = await run("select n from console_undone; drop table console_undone")
+    assert (outcome.results[0].rows, outcome.results[0].rolled_back) == ([["1"]], False)
+
+
+@pytest.mark.parametrize("database", ["postgres"], indirect=True)
+@pytest.mark.parametrize(
+    "last", ["select pg_terminate_backend(pg_backend_pid())", "copy (select 1) to stdout"]
+)
+async def test_no_rollback_is_claimed_if_the_text_may_have_committed(run, last):
+    outcome = await run(f"select 1; {last}")
+    assert (outcome.unknown, outcome.results[0].rolled_back) == (True, False)
+
+
+async def test_a_deleted_cluster_is_named_as_such(fleet):
+    local = Fleet(Setup(place=fleet.config, aws_variables={}), control=None)
+    with pytest.raises(BadUsage, match="There is no cluster 'gone'"):
+        await routes.route(local, "gone", routes.Options(), "select 1")
 
 
 async def test_errors(run, database):

@@ -229,6 +229,18 @@ def test_results_are_bounded_and_all_rows_are_counted():
     assert sum(len(row[0]) for row in result.rows) < 1.01 * execution.MOST_CHARACTERS
 
 
+def test_a_small_result_is_shown_after_large_ones():
+    outcome = execution.Outcome()
+    for _ in range(execution.MOST_RESULTS):
+        outcome.begin(["a"])
+        for _ in range(300):
+            outcome.add_row(["x" * 2000])
+    assert sum(each.characters for each in outcome.results) < 2.1 * execution.MOST_CHARACTERS
+    small = outcome.begin(["a"])
+    outcome.add_row(["1"])
+    assert small.rows == [["1"]]
+
+
 def texts(shown):
     return [shown.text, *(text for child in shown.children for text in texts(child))]
 
