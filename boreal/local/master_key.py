@@ -10,13 +10,14 @@ import re
 import secrets
 import shlex
 from collections import Counter
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
 from boreal.errors import BadUsage
 from boreal.local import process_record
 from boreal.local.cluster import ClusterConfig, editing, where_option
-from boreal.local.fleet import KEY_FINGERPRINT, FleetConfig
+from boreal.local.fleet import KEY_FINGERPRINT, MASTER_KEY, FleetConfig
 from boreal.names import CONTROL
 from boreal.security.encryption import KEY_BYTES, Keys, write_history
 from boreal.system.files import sync_directory, sync_file, write_atomic
@@ -81,6 +82,28 @@ def record_master_key(fleet: FleetConfig) -> None:
         if history := keys.history():
             write_history(fleet.key_history_file, history)
         write_atomic(fleet.directory / KEY_FINGERPRINT, keys.name + "\n")
+
+
+def preserve_for_archive(fleet: FleetConfig, tell: Callable[[str], None]) -> None:
+    """Copy the master key to a file that outlives the fleet, as the fleet's archive does.
+
+    Does nothing if the fleet has no archive URL or no key, or if the key is outside its directory.
+    The file's name has the key's fingerprint, so that a later fleet in the directory neither uses,
+    replaces nor deletes it. `tell` gets a message that names the file.
+    """
+    file = fleet.master_key_file
+    is_inside = file.resolve().is_relative_to(fleet.directory.resolve())
+    if not (fleet.archive_url and is_inside and file.is_file()):
+        return
+    try:
+        copy = fleet.directory / f"{MASTER_KEY}.{Keys(file=file).name}"
+    except BadUsage:  # a damaged key may still be repaired by hand
+        copy = fleet.directory / f"{MASTER_KEY}.damaged-{secrets.token_hex(4)}"
+    write_atomic(copy, file.read_bytes())
+    tell(
+        f"the master key of the encrypted backups in {fleet.archive_url} is kept in {copy}. To "
+        f"restore them, add --master-key {shlex.quote(str(copy))}"
+    )
 
 
 def with_key_file(config: ClusterConfig, file: Path) -> ClusterConfig:

@@ -1,4 +1,4 @@
-"""What `boreal up`, `down` and `delete` do about backups."""
+"""What `boreal up` and `down` do about backups."""
 
 from __future__ import annotations
 
@@ -13,9 +13,7 @@ from boreal.errors import BorealError, NotNow, UnknownOutcome, Unreachable
 from boreal.local import environment, process_record
 from boreal.local.cluster import ClusterConfig, load, where_option
 from boreal.local.command_lines import command_line
-from boreal.local.fleet import MASTER_KEY
 from boreal.local.processes import LocalProcesses, ProcessState
-from boreal.local.replicator import has_local_archive
 from boreal.names import CONTROL, HOST, REPLICATOR
 from boreal.operations.printable import printable
 from boreal.operations.reporter import Reporter
@@ -92,17 +90,3 @@ async def _await_ready(config: ClusterConfig) -> None:
             if timeout.is_over():
                 raise NotNow("the replicator is not ready") from error
         await asyncio.sleep(_POLL_S)
-
-
-def backups_lost_with(config: ClusterConfig) -> list[str]:
-    """The warnings about backups that would be lost with the fleet's directory."""
-    warnings = []
-    if has_local_archive(config):
-        warnings.append(f"the backups in {config.fleet.local_archive} are deleted too")
-    key = config.fleet.master_key_file
-    if config.fleet.archive_url and key.exists() and key == config.fleet.directory / MASTER_KEY:
-        warnings.append(
-            f"the master key {key} is deleted too. Without a copy of it, the encrypted backups in "
-            f"{config.fleet.archive_url} can never be restored"
-        )
-    return warnings

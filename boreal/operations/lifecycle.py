@@ -21,7 +21,8 @@ from boreal.local.command_lines import (
     listed,
 )
 from boreal.local.data_dir import delete_files, has_cluster, prepared, remove_partial
-from boreal.local.master_key import check_master_key
+from boreal.local.deletion_protection import check_unprotected
+from boreal.local.master_key import check_master_key, preserve_for_archive
 from boreal.local.pending_change import PendingChange
 from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
@@ -139,13 +140,18 @@ def delete(data_dir: Path, reporter: Reporter | None = None) -> list[str]:
     """Stop the cluster and delete it with its data; return the names of other files that were left
     there.
 
-    Raises BadUsage if there is none. If interrupted, it can be repeated.
+    Raises BadUsage if there is none, or if a cluster has deletion protection. The master key of
+    an archive that stays is kept. If interrupted, it can be repeated.
     """
     reporter = reporter or Silent()
     processes = LocalProcesses(data_dir, reporter.notice)
     config = cluster.load(data_dir)
     with processes.one_command_at_a_time():
+        check_unprotected(config.fleet)
         _stop_all(data_dir, processes, reporter)
+        check_unprotected(config.fleet)  # it may have been turned on until the fleet stopped
+        if config.is_first:
+            preserve_for_archive(cluster.load(data_dir).fleet, reporter.notice)
         if config.fleet.links and config.is_first:
             asyncio.run(leaving.leave(config, reporter))
         return delete_files(data_dir)

@@ -140,7 +140,7 @@ def prepare_config(
         init_progress.write(options.data_dir, _init_scripts(options, reporter))
     pending_change.write(options.data_dir, change)
     if change or config != before:
-        config.save()
+        _save(config, before, reporter)
     if has_key:
         master_key.record_master_key(config.fleet)
     _prepare_access(config, options, reporter)
@@ -226,6 +226,13 @@ def change_asked_for(
     if not control_plane_runs(config):  # one that runs has its instances check them first
         change = replace(change, settings={**change.settings, **options.settings})
     return change
+
+
+def _save(config: ClusterConfig, before: ClusterConfig | None, reporter: Reporter) -> None:
+    """Store the configuration, after preserving the key of an archive that the fleet leaves."""
+    if before and before.fleet.archive_url != config.fleet.archive_url:
+        master_key.preserve_for_archive(before.fleet, reporter.notice)
+    config.save()
 
 
 def _with_retention(

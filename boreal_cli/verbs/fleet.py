@@ -450,21 +450,27 @@ def down(context: click.Context, data_dir: Path) -> None:
 def delete(data_dir: Path, yes: bool) -> None:
     """Stop the fleet and delete it, with all its clusters and their data.
 
-    The command asks for confirmation. Backups in an archive outside the data directory are kept. To
-    delete a single cluster, use `boreal drop`.
+    The command asks for confirmation. It is refused while a cluster has deletion protection.
+    Backups in an archive outside the data directory are kept, and so is their master key. To delete
+    a single cluster, use `boreal drop`.
 
     \b
     Examples:
       boreal delete
       boreal delete --data-dir ./mysql-fleet --yes
     """
-    from boreal.operations.backups import backups_lost_with
+    from boreal.local.deletion_protection import check_unprotected
+    from boreal.local.fleet import MASTER_KEY
+    from boreal.local.replicator import has_local_archive
     from boreal.operations.lifecycle import delete as run
     from boreal_cli.summary import Terminal
 
-    for warning in backups_lost_with(cluster.load(data_dir)):
+    config = cluster.load(data_dir)
+    check_unprotected(config.fleet)  # before the question
+    if has_local_archive(config):
+        warning = f"the backups in {config.fleet.local_archive} are deleted too"
         click.secho(f"warning: {warning}", fg="yellow", err=True)
-    if links := cluster.load(data_dir).fleet.links:
+    if links := config.fleet.links:
         warning = (
             f"it is linked with {', '.join(links)}. Secondaries of its clusters stay there, "
             "read-only until `boreal global failover`"
@@ -475,5 +481,8 @@ def delete(data_dir: Path, yes: bool) -> None:
     terminal = Terminal()
     left = run(data_dir, terminal)
     terminal.phase(f"deleted {data_dir}", terminal.elapsed_s)
-    if left:
-        terminal.notice(f"these files are not Boreal's, and were kept: {', '.join(sorted(left))}")
+    keys = sorted(name for name in left if Path(name).stem == MASTER_KEY)
+    if keys:
+        terminal.notice(f"backups may need these master keys, which were kept: {', '.join(keys)}")
+    if others := sorted(set(left) - set(keys)):
+        terminal.notice(f"these files are not Boreal's, and were kept: {', '.join(others)}")

@@ -243,7 +243,6 @@ def lost(tmp_path_factory):
             assert "is in the archive" in fleet.boreal("snapshot", "kept")
             fingerprint = backups_named(fleet, "kept")[0]["master_key"]
             assert f"fingerprint {fingerprint}" in fleet.boreal("backups")
-            assert "can never be restored" in refused(fleet, "delete")
             shutil.copy(fleet.config.fleet.master_key_file, key_file)
             password, spec = fleet.config.fleet.master_password, fleet.entry().spec
             run = lose_fleet(fleet, store)
