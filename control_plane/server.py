@@ -39,7 +39,7 @@ from boreal.rpc.generated import (
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.health import add_health
 from boreal.rpc.identity import Identity
-from boreal.system.files import make_directory
+from boreal.system.files import make_private_directory
 from boreal.types import VolumeId
 from control_plane.catalog.capacity import with_option
 from control_plane.catalog.service import CatalogService
@@ -150,8 +150,8 @@ async def serve(config: ControlConfig, identity: Identity | None) -> None:
 
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, terminate)
+    make_private_directory(config.data_dir)
     if config.state is None:
-        make_directory(config.data_dir)
         await _serve(config, config.data_dir, LocalBackend(), stopping)
         return
     async with _standing_by(config):

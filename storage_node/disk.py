@@ -19,7 +19,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from boreal.errors import BadUsage, DiskFull
-from boreal.system.files import make_directory
+from boreal.system.files import make_private_directory
 
 _NO_SPACE = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
 _DIRECT_ALIGNMENT_BYTES = 4096
@@ -125,7 +125,7 @@ def write_durably(path: Path, data: bytes) -> None:
 @contextmanager
 def only_process_of(data_dir: Path) -> Iterator[None]:
     """Lock the data directory for the block. Raises BadUsage if another storage node holds it."""
-    make_directory(data_dir)
+    make_private_directory(data_dir)
     descriptor = os.open(data_dir / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         try:

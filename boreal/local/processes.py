@@ -36,7 +36,7 @@ from boreal.local.cluster import where_option
 from boreal.local.process_record import ProcessState, ProcessStatus, Record
 from boreal.names import CONTROL, INSTANCE_NAMES
 from boreal.observability import log_files
-from boreal.system.files import write_atomic
+from boreal.system.files import make_private_directory, write_atomic
 
 __all__ = ["LocalProcesses", "ProcessState", "ProcessStatus"]
 
@@ -309,7 +309,7 @@ class LocalProcesses:
         self, name: str, command: Sequence[str], lock: int, store: Mapping[str, str] | None = None
     ) -> int:
         try:
-            self._logs.mkdir(parents=True, exist_ok=True)
+            make_private_directory(self._logs)
             self._save(name, Record(command=tuple(command), wanted=True))
             self.release(name)
         except OSError as error:

@@ -1,4 +1,4 @@
-"""Files: atomic replacement of small ones, and the limit on open ones."""
+"""Files: atomic replacement of small ones, private directories, and the limit on open files."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import glob
 import os
 import resource
 import secrets
+import stat
 from contextlib import suppress
 from pathlib import Path
 
@@ -53,6 +54,27 @@ def make_directory(directory: Path, mode: int | None = None) -> None:
         directory.chmod(mode)
     with suppress(PermissionError):  # a parent that may be written but not read
         sync_directory(directory.parent)
+
+
+def make_private_directory(directory: Path) -> bool:
+    """Make a directory, or close an existing one, so that other accounts reach nothing below it.
+
+    Its group keeps its access only if that is not this process's own, because then somebody has
+    chosen it. Returns False if the directory stays open because it is not this process's to
+    change: another account owns it, as with a container's volume, or it is sticky, as /tmp is.
+    """
+    make_directory(directory, stat.S_IRWXU)
+    status = directory.stat()
+    strangers = stat.S_IRWXO | (stat.S_IRWXG if status.st_gid == os.getegid() else 0)
+    if not status.st_mode & strangers:
+        return True
+    if status.st_mode & stat.S_ISVTX or os.geteuid() not in {0, status.st_uid}:
+        return False
+    try:
+        directory.chmod(stat.S_IMODE(status.st_mode) & ~strangers)
+    except PermissionError:  # a file system without modes
+        return False
+    return True
 
 
 def sync_file(path: Path) -> None:

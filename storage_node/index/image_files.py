@@ -83,7 +83,7 @@ class ImageFiles:
         """Write `parts` to a file at offset `size`, replacing what an uncommitted append left
         there.
         """
-        descriptor = os.open(self.path(number), os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
+        descriptor = os.open(self.path(number), os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             end = size
             for part in parts:

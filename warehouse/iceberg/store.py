@@ -13,7 +13,8 @@ from typing import Any, Final, TypeVar
 from boreal.archive.store import Store
 from boreal.archive.store.directory import RESERVE_BYTES
 from boreal.archive.url import Location
-from boreal.errors import ArchiveFull, Refused
+from boreal.errors import ArchiveDenied, ArchiveFull, Refused
+from boreal.system.files import make_private_directory
 
 _OWNERS: Final = ".boreal"
 """The directory of the ownership marker: one file, named for the integration that writes here."""
@@ -30,6 +31,22 @@ class Stopped(Exception):
     """A call to an Iceberg target's directory or bucket was aborted because the target is being
     closed.
     """
+
+
+def _close(directory: Path) -> None:
+    """Close a target's directory to other accounts. Raises ArchiveDenied.
+
+    The files below it get what the umask allows, so its group alone decides who else reads them.
+    """
+    try:
+        is_private = make_private_directory(directory)
+    except OSError as error:
+        raise ArchiveDenied(f"cannot close {directory} to other accounts: {error}") from error
+    if not is_private:
+        raise ArchiveDenied(
+            f"every account could read the tables in {directory}, and Boreal may not change that. "
+            "Run `chmod o-rwx` on it, or use a new directory below it"
+        )
 
 
 class TableStore:
@@ -75,6 +92,8 @@ class TableStore:
                 f"{self.url()} has the tables of another integration, {min(others)}. Use a new "
                 "directory or prefix, or empty this one"
             )
+        if self._location.scheme == "file":
+            _close(Path(self._location.prefix))
         before, self._claimed_unix_us = self._claimed_unix_us, owners.get(self.owner)
         return is_empty or before != self._claimed_unix_us
 
