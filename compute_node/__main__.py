@@ -16,6 +16,7 @@ import uvloop
 from boreal.engines import POSTGRES
 from boreal.engines.versions import untested
 from boreal.errors import BorealError
+from boreal.model import instance_cache
 from boreal.model.disk_space import default_cache_bytes
 from boreal.names import ENGINE_TITLES, ENVIRONMENT_PREFIX
 from boreal.observability import logs
@@ -49,6 +50,8 @@ async def serve(config: ComputeConfig, engine_class: type[Engine]) -> bool:
         async with served(config.host, config.metrics_port, list, about=about, ready=lambda: False):
             await await_start(config)
     config.data_dir.mkdir(parents=True, exist_ok=True)
+    if config.encrypted_storage:
+        instance_cache.mark_encrypted(config.data_dir)
     engine = engine_class(config)
     if risk := untested(engine.name, engine.info.version):
         _log.warning("the engine's version is untested", why=risk)
@@ -83,6 +86,8 @@ async def serve(config: ComputeConfig, engine_class: type[Engine]) -> bool:
         agent.logins.close()
         agent.aws_tunnel.close()
         await stop_server(server, grace_s=1)
+    if instance_cache.is_marked_encrypted(config.data_dir):
+        instance_cache.delete_cache(config.data_dir)
     return not signalled.is_set()
 
 
@@ -195,6 +200,11 @@ def _checked(_context: click.Context, _option: click.Parameter, value: Sequence[
     is_flag=True,
     help="If this instance creates the volume, require that it is encrypted at rest. The storage "
     "nodes need a master key.",
+)
+@click.option(
+    "--encrypted-storage",
+    is_flag=True,
+    help="The storage nodes encrypt every volume, so a stop deletes the plain-text cache.",
 )
 @click.option(
     "--loopback-network",

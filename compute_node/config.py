@@ -77,6 +77,8 @@ class ComputeConfig:
     """A JSON file of access keys and secrets for IAM tokens; None: no IAM logins."""
     encrypt: bool = False
     """Whether a volume that this instance creates must be encrypted at rest."""
+    encrypted_storage: bool = False
+    """Whether the storage nodes encrypt every volume, also one that does not require it."""
     loopback_network: int = 0
     """The second octet N of a local cluster's endpoint addresses, 127.N.x.y."""
     instance_domain: str = ""

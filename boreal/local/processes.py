@@ -34,6 +34,7 @@ from boreal.errors import BadUsage, ProcessFailed
 from boreal.local import environment, fork_server, process_record, process_tree
 from boreal.local.cluster import where_option
 from boreal.local.process_record import ProcessState, ProcessStatus, Record
+from boreal.model import instance_cache
 from boreal.names import CONTROL, INSTANCE_NAMES
 from boreal.observability import log_files
 from boreal.system.files import make_private_directory, write_atomic
@@ -188,6 +189,13 @@ class LocalProcesses:
             process_tree.remove_shared_memory(living)
             for name in names:
                 process_record.record_path(self._directory, name).unlink(missing_ok=True)
+
+    def delete_cache(self, name: str) -> None:
+        """Delete the plain-text cache of a stopped instance, and tell of a failure."""
+        try:
+            instance_cache.delete_cache(self._directory / name)
+        except OSError as error:  # it must not keep the other processes running
+            self._tell(f"{name} keeps rows in plain text: cannot delete its cache: {error}")
 
     def kill(self, name: str) -> int:
         """Kill -9 the process and its children: nothing of it survives. Returns its pid."""
@@ -377,7 +385,11 @@ class LocalProcesses:
                 if suspend and name in INSTANCE_NAMES and self._record(name):
                     with suppress(OSError):  # a full disk must not keep anything running
                         self._marker(name).touch()
-            yield stack.enter_context(self._unwanted(names))
+            with self._unwanted(names) as trees:
+                yield trees
+            for name in names:  # an agent that was killed has not done this itself
+                if instance_cache.is_marked_encrypted(self._directory / name):
+                    self.delete_cache(name)
 
     @contextmanager
     def _unwanted(self, names: Iterable[str]) -> Iterator[_Trees]:

@@ -220,6 +220,18 @@ def _stop_all(data_dir: Path, processes: LocalProcesses, reporter: Reporter) -> 
                 locks.enter_context(its.one_command_at_a_time(patient=True))
             _stop_in_order(processes, processes.names(), reporter, clones)
         _end_strays(processes, reporter)
+        _delete_encrypted_caches(data_dir, reporter)
+
+
+def _delete_encrypted_caches(data_dir: Path, reporter: Reporter) -> None:
+    """Delete the caches of the stopped fleet's encrypted clusters, also those that agents of an
+    earlier release have left.
+    """
+    for directory in (data_dir, *cluster.others(data_dir)):
+        with suppress(BadUsage):  # `down` works without a readable cluster.json
+            config = cluster.load(directory)
+            for name in config.instance_names if config.encrypt or config.fleet.encrypted else ():
+                LocalProcesses(directory, reporter.notice).delete_cache(name)
 
 
 def _stop_in_order(

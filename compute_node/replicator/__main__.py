@@ -33,8 +33,8 @@ from boreal.rpc.generated import (
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
 from boreal.security.key_options import key_options, keys_of
-from compute_node.replicator.backups import Backups
 from boreal.system.files import make_private_directory
+from compute_node.replicator.backups import Backups
 from compute_node.replicator.config import ARCHIVE_TIMEOUT_S, ReplicatorConfig
 from compute_node.replicator.context import Context
 from compute_node.replicator.cross_region.service import RegionDataService, add_follow

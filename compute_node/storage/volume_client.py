@@ -143,6 +143,8 @@ class VolumeClient:
         """The number of existing pages that were read, with hedged reads counted once. Read
         only.
         """
+        self.on_encrypted: Callable[[], None] = lambda: None
+        """Called whenever `positions` shows that the volume was created as encrypted."""
 
     # --- membership ---
 
@@ -310,11 +312,14 @@ class VolumeClient:
         all nodes are late, and fewer answers prove nothing.
         """
         call_s = max(within_s, self._limits.changes.call_s)
-        return await self._group.poll(
+        positions = await self._group.poll(
             lambda node: node.position(self._on, within_s=call_s),
             self.rule.read,
             linger_s=within_s,
         )
+        if any(each.encrypted for each in positions.values()):
+            self.on_encrypted()
+        return positions
 
     async def index_states(self, *, within_s: float = 1.0) -> dict[NodeName, IndexState]:
         """The page index progress of each node that answers in time; possibly none."""

@@ -20,6 +20,7 @@ from tests.released.encrypted import unpack_encrypted
 from tests.released.opening import RELEASED, answers, shop, with_ports
 from tests.support import sql
 from tests.support.aws_account import Account
+from tests.support.leaks import readable_by_others
 from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S, until
 
@@ -81,6 +82,10 @@ def test_clusters_and_events_are_remembered(fleet: Fleet) -> None:
 def test_each_cluster_has_its_data(fleet: Fleet, name: str) -> None:
     fleet.cluster(name).query("select 1")  # `up` waits only for main, and psql connects once
     assert answers(fleet.cluster(name), "format-2").splitlines() == expected(name)
+
+
+def test_no_other_account_reads_what_the_release_has_left(fleet: Fleet) -> None:
+    assert readable_by_others(fleet.main.directory) == []
 
 
 def test_the_logical_slot_has_its_changes(fleet: Fleet) -> None:

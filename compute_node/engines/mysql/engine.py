@@ -11,6 +11,7 @@ from boreal.engines import MYSQL, lookup
 from boreal.engines.mysql.binaries import find_binaries
 from boreal.engines.mysql.installation import resolve
 from boreal.model import name_case
+from boreal.model.instance_cache import mark_encrypted
 from boreal.rpc.generated import compute_pb2
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig, Settings
@@ -60,6 +61,7 @@ class MysqlEngine(Engine):
 
     def new_instance(self, spec: InstanceSpec) -> Instance:
         """Create a MySQL instance that will start with the settings accepted so far."""
+        spec.storage.on_encrypted = lambda: mark_encrypted(self.config.data_dir)
         return MysqlInstance(self.config, self._binaries, self._shim, self._settings, spec)
 
     async def kill_orphans(self) -> None:

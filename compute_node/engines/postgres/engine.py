@@ -11,6 +11,7 @@ from boreal.engines import POSTGRES
 from boreal.engines.postgres.binaries import find_binaries
 from boreal.engines.postgres.installation import resolve
 from boreal.engines.postgres.settings import parse
+from boreal.model.instance_cache import mark_encrypted
 from boreal.rpc.generated import compute_pb2, replicator_pb2
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig, Settings
@@ -76,6 +77,7 @@ class PostgresEngine(Engine):
 
     def new_instance(self, spec: InstanceSpec) -> Instance:
         """Create a PostgreSQL instance that will start with the settings accepted so far."""
+        spec.storage.on_encrypted = lambda: mark_encrypted(self.config.data_dir)
         return PostgresInstance(self.config, self._binaries, self._shim, self._settings, spec)
 
     async def kill_orphans(self) -> None:

@@ -9,19 +9,23 @@ in bundles, which bring what PostgreSQL keeps of such transactions.
 from __future__ import annotations
 
 import json
+import os
 import shutil
+import signal
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
+from boreal.local.processes import LocalProcesses
 from storage_node.log.state_file import read_state
 from tests.e2e.clones import clone
 from tests.e2e.disks import failures, lose_disk, whole
 from tests.e2e.local import NODES, LocalCluster, fleet_directory, local_cluster
 from tests.released.archive import unpack
 from tests.released.opening import RELEASED, answers, with_ports
+from tests.support.leaks import files_with, readable_by_others
 from tests.support.live_directory import find
 from tests.support.ports import free_ports
 from tests.support.waiting import until
@@ -89,6 +93,39 @@ def test_nothing_can_be_read_of_an_encrypted_one(encrypted: LocalCluster) -> Non
     until(lambda: pages_are_stored(encrypted), "pages to be stored")
     assert encrypted.config.fleet.encrypted
     assert readable(encrypted) == set()
+
+
+def test_no_other_account_reads_anything(encrypted: LocalCluster) -> None:
+    until(lambda: pages_are_stored(encrypted), "pages to be stored")
+    assert readable_by_others(encrypted.directory) == []
+
+
+@pytest.mark.expects("restart")
+def test_an_agent_deletes_its_cache_when_it_is_terminated(encrypted: LocalCluster) -> None:
+    """As in a container, where no `boreal down` follows."""
+    home, processes = encrypted.directory / "db-1", LocalProcesses(encrypted.directory)
+    assert files_with(home, WORD)
+    processes.kill("control")  # or it would start the instance again
+    os.kill(processes.status("db-1").pid, signal.SIGTERM)
+    until(lambda: not processes.status("db-1").alive, "the agent to end")
+    assert files_with(home, WORD) == []
+    encrypted.up()
+    assert encrypted.query("select count(*) from words") == [(20000,)]
+
+
+@pytest.mark.expects("restart")
+def test_a_fleet_that_is_down_has_no_row_even_after_a_kill(encrypted: LocalCluster) -> None:
+    assert files_with(encrypted.directory / "db-1", WORD)
+    processes = LocalProcesses(encrypted.directory)
+    for name in ("control", "db-1"):  # the control plane would start the instance again
+        processes.kill(name)
+    encrypted.boreal("down")
+    assert files_with(encrypted.directory, WORD) == []
+    for name in (*NODES, "control", "logs"):  # as earlier releases left them
+        (encrypted.directory / name).chmod(0o755)
+    encrypted.up()
+    assert encrypted.query("select count(*) from words") == [(20000,)]
+    assert readable_by_others(encrypted.directory) == []
 
 
 @pytest.mark.long

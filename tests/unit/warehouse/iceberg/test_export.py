@@ -20,7 +20,7 @@ import duckdb
 import pytest
 
 from boreal.archive.url import Location
-from boreal.errors import ArchiveUnreachable
+from boreal.errors import ArchiveDenied, ArchiveUnreachable
 from tests.unit.warehouse.iceberg.tables import (
     DATABASE,
     EVERY_KIND,
@@ -152,6 +152,25 @@ def stream(streams):
 
 def items(count):
     return [(str(2 * n), "old") for n in range(count)]
+
+
+def test_the_directory_is_closed_to_other_accounts_also_if_it_was_open(stream):
+    stream.copy(ITEMS, items(1))
+    stream.exported(ITEMS)
+    assert stream.root.stat().st_mode & 0o077 == 0
+    stream.root.chmod(0o755)
+    stream.restart()
+    stream.exported(ITEMS)
+    assert stream.root.stat().st_mode & 0o077 == 0
+
+
+def test_no_row_is_written_to_a_directory_that_cannot_be_closed(stream):
+    stream.root.mkdir()
+    stream.root.chmod(0o1777)
+    stream.copy(ITEMS, items(1))
+    with pytest.raises(ArchiveDenied, match="every account could read"):
+        stream.exporter.export()
+    assert not list(stream.root.rglob("*.parquet"))
 
 
 def test_every_kind_of_value_is_exact(stream):
