@@ -178,7 +178,7 @@ def _find(view: ClusterView, switching: SwitchView) -> Decision | None:
         and (answer.log_goes_on or (switching.parent_idle and not answer.point.other_parent))
     ]
     if len(final) >= view.rule.write:
-        return SetBranchPoint(point=_settled(final, view.rule.write))
+        return SetBranchPoint(point=_settled(final))
     if len(answers) == sum(node.alive for node in view.storage) >= view.rule.write:
         return _decide_unresolved(view, switching, answers, found)
     if switching.stage_s > FIND_S:
@@ -216,22 +216,24 @@ def _decide_unresolved(
     if switching.stage_s <= NOTHING_LATER_S:
         return None
     if view.volume is None or switching.switch.adopts:  # only a backtrack must undo something
-        return SetBranchPoint(point=_settled(found, view.rule.write))
+        return SetBranchPoint(point=_settled(found))
     return AbortVolumeSwitch(why="nothing follows that state, so there is nothing to undo")
 
 
-def _settled(points: Sequence[Point], write: int) -> Point:
+def _settled(points: Sequence[Point]) -> Point:
     """Combine the nodes' answers into one branch point, with the new volume's lineage.
 
     Some nodes may lack the end of a log that has no writer, but a write quorum together holds all
     that was acknowledged. They catch up from their peers before they create the branch.
+
+    They fetch the newest bundle too. An older one would not do, because the nodes that have expired
+    it may have deleted its pages and WAL.
     """
     furthest = max(points, key=lambda point: (point.lineage.last.epoch, point.lsn))
-    bundle_ends = sorted((point.bundle_end for point in points), reverse=True)
     own = EpochStart(Epoch(furthest.lineage.last.epoch + 1), furthest.lsn)
     return replace(
         furthest,
-        bundle_end=bundle_ends[write - 1],
+        bundle_end=max(point.bundle_end for point in points),
         lineage=Lineage((*furthest.lineage.entries, own)),
     )
 

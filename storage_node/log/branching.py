@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final, NoReturn
 
-from boreal.errors import BorealError, LineageNotAdopted, LogGap, UnknownVolume
+from boreal.errors import BorealError, LineageNotAdopted, LogGap, NoBundle, UnknownVolume
 from boreal.observability import logs
 from boreal.quorum import Lineage
 from boreal.rpc.edge import (
@@ -35,7 +35,9 @@ from storage_node.log.branch_point import (
     correct_for_clock,
     find_point,
 )
+from storage_node.log.bundle_copy import BundleCopy
 from storage_node.log.membership import Membership
+from storage_node.log.peers import Peers
 from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
 
@@ -176,7 +178,12 @@ class Branching:
         parent = self._volumes.find(parent_id)
         _check_holds(parent, lineage)
         directory = BranchDirectory(parent_id, parent, self._config.volume(volume), lineage)
-        pages_from = await asyncio.to_thread(directory.begin, Lsn(branch.point.bundle_end_lsn))
+        bundle_end = Lsn(branch.point.bundle_end_lsn)
+        try:
+            pages_from = await asyncio.to_thread(directory.begin, bundle_end)
+        except NoBundle:
+            await self._copy_bundle(parent_id, parent, bundle_end, volume)
+            pages_from = await asyncio.to_thread(directory.begin, bundle_end)
         if parent.metadata.pages:
             await self._pin_branch_point(parent_id, parent, pages_from, volume)
         segment = await asyncio.to_thread(directory.complete, pages_from)
@@ -193,6 +200,17 @@ class Branching:
             point=format_lsn(lineage.last.start),
             pages_from=format_lsn(pages_from),
         )
+
+    async def _copy_bundle(
+        self, parent_id: VolumeId, parent: Segment, end: Lsn, branch: VolumeId
+    ) -> None:
+        """Fetch the bundle that a branch starts from, which this node has missed or expired."""
+        peers = Peers(self._membership)
+        try:
+            copy = BundleCopy(peers, parent_id, parent.bundles, await peers.positions(parent_id))
+            await copy.copy_missed(end, branch)
+        finally:
+            await peers.close()
 
     async def _pin_branch_point(
         self, parent_id: VolumeId, parent: Segment, lsn: Lsn, branch: VolumeId

@@ -18,8 +18,8 @@ import re
 import shutil
 import threading
 import time
-from collections.abc import Callable, Container, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
@@ -78,7 +78,8 @@ class BundleStore:
     """Stores the bundles of one volume on disk, and expires the old ones.
 
     Invariant: every content that a kept manifest lists is stored. Putting a manifest deletes
-    unlisted contents, so bundles must be stored one at a time, as a volume's only writer does.
+    unlisted contents, so bundles must be stored one at a time, as a volume's only writer does. A
+    copy from a peer that loses its contents in that way fails, and is repeated.
     """
 
     def __init__(
@@ -124,6 +125,9 @@ class BundleStore:
         self.backup_bytes = 0
         """The most WAL before the newest bundle that is retained for continuous backup."""
         self._oldest: OldestBundle | None = None
+        self._inventory: tuple[int, storage_pb2.BundleInventory] | None = None
+        """The cached inventory, and the value of `_changes` before it was read."""
+        self._changes = 0
         self._held: dict[str, tuple[float, set[int]]] = {}
         """The bundles held for each branch that is being made: the hold's deadline, and their end
         LSNs.
@@ -151,6 +155,26 @@ class BundleStore:
                 return _NOTHING
             self._oldest = _oldest(manifests)
         return self._oldest
+
+    @property
+    def inventory(self) -> storage_pb2.BundleInventory:
+        """The stored bundles, and the version of the slots. Cached.
+
+        Damaged slots count as none, and a store that cannot be read as empty.
+        """
+        changes = self._changes
+        if self._inventory is None or self._inventory[0] != changes:
+            found = storage_pb2.BundleInventory()
+            try:
+                for end, epoch in map(end_and_epoch, self.manifest_files()):
+                    found.bundles.add(end_lsn=end, epoch=epoch)
+                with suppress(CorruptData):
+                    slots = self.slots()
+                    found.slots_epoch, found.slots_revision = slots.epoch, slots.revision
+            except OSError:  # one volume's disk error must not end the polls of all volumes
+                return storage_pb2.BundleInventory()
+            self._inventory = changes, found
+        return self._inventory[1]
 
     def manifest_files(self) -> list[Path]:
         """The paths of the stored manifests, newest first."""
@@ -180,17 +204,49 @@ class BundleStore:
 
     def put_manifest(self, manifest: storage_pb2.BundleManifest) -> None:
         """Publish a bundle durably, then garbage-collect old ones."""
-        with self._changing:
-            missing = self.missing(file.sha256 for file in manifest.files if file.sha256)
-            if missing:
-                raise MalformedRequest(
-                    f"{len(missing)} contents of the bundle are not stored here; put them first"
-                )
-            body = manifest.SerializeToString(deterministic=True)
-            name = f"{manifest.end_lsn:016X}-{manifest.epoch:016X}"
-            write_durably(self._manifests / name, self._checked(body, name))
+        with self._change():
+            self._publish(manifest)
             if kept := self._expire():
                 self._delete_unlisted(kept)
+
+    def put_missed(self, manifest: storage_pb2.BundleManifest, branch: str = "") -> None:
+        """Publish a bundle that was copied from a peer, and hold it for `branch` if one is named.
+
+        No content is deleted, as the writer may be storing a bundle too. Raises NoBundle if the
+        bundle is older than all others here, since the GC horizon may have passed it.
+        """
+        with self._change():
+            ends = [end for end, _ in self._newest_first()]
+            if manifest.end_lsn < min(ends, default=0):
+                raise NoBundle(
+                    f"the state of {format_lsn(manifest.end_lsn)} is no longer kept here"
+                )
+            if not self._manifest_file(manifest).exists():
+                self._publish(manifest)
+            if branch:
+                self._hold(branch, manifest.end_lsn)
+            self._expire()
+
+    def _publish(self, manifest: storage_pb2.BundleManifest) -> None:
+        missing = self.missing(file.sha256 for file in manifest.files if file.sha256)
+        if missing:
+            raise MalformedRequest(
+                f"{len(missing)} contents of the bundle are not stored here; put them first"
+            )
+        body, path = manifest.SerializeToString(deterministic=True), self._manifest_file(manifest)
+        write_durably(path, self._checked(body, path.name))
+
+    def _manifest_file(self, manifest: storage_pb2.BundleManifest) -> Path:
+        return self._manifests / f"{manifest.end_lsn:016X}-{manifest.epoch:016X}"
+
+    @contextmanager
+    def _change(self) -> Iterator[None]:
+        """Lock the store for a change to its manifests or slots, which outdates the inventory."""
+        with self._changing:
+            try:
+                yield
+            finally:
+                self._changes += 1
 
     @property
     def is_expiry_due(self) -> bool:
@@ -208,7 +264,7 @@ class BundleStore:
         """Delete the manifests of expired bundles now. Their contents are deleted when the next
         bundle is stored.
         """
-        with self._changing:
+        with self._change():
             self._expire()
 
     def manifest(self, max_end_lsn: Lsn) -> storage_pb2.BundleManifest:
@@ -230,9 +286,12 @@ class BundleStore:
         """
         with self._changing:
             end = Lsn(self.manifest(max_end_lsn).end_lsn)
-            _, ends = self._held.setdefault(branch, (time.monotonic() + _HOLD_S, set()))
-            ends.add(end)
+            self._hold(branch, end)
         return end
+
+    def _hold(self, branch: str, end: int) -> None:
+        _, ends = self._held.setdefault(branch, (time.monotonic() + _HOLD_S, set()))
+        ends.add(end)
 
     def release_except(self, branches: Container[str]) -> None:
         """Release the bundles held for any branch that is not in `branches`.
@@ -274,7 +333,7 @@ class BundleStore:
 
     def put_slots(self, slots: storage_pb2.ReplicationSlots) -> None:
         """Durably store a writer's replication slots, unless newer ones are stored."""
-        with self._changing:
+        with self._change():
             kept = self.slots()
             if (slots.epoch, slots.revision) > (kept.epoch, kept.revision):
                 if not self._slots.parent.exists():
@@ -295,7 +354,7 @@ class BundleStore:
 
     def restore_slots(self, slots: storage_pb2.ReplicationSlots) -> None:
         """Durably replace damaged slots, unless newer ones were stored meanwhile."""
-        with self._changing:
+        with self._change():
             with suppress(CorruptData):
                 slots = max(self.slots(), slots, key=lambda each: (each.epoch, each.revision))
             body = slots.SerializeToString(deterministic=True)
@@ -322,7 +381,7 @@ class BundleStore:
         """Durably delete the manifests at `paths`. Their contents are deleted when the next bundle
         is stored.
         """
-        with self._changing:
+        with self._change():
             for path in paths:
                 path.unlink(missing_ok=True)
             sync_directory(self._manifests)

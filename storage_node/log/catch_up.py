@@ -20,6 +20,7 @@ from boreal.errors import BorealError
 from boreal.observability import logs
 from boreal.quorum import Lineage, SegmentState
 from boreal.types import WAL_SEGMENT_BYTES, Lsn, NodeName, VolumeId
+from storage_node.log.bundle_catch_up import BundleCatchUp
 from storage_node.log.membership import Membership
 from storage_node.log.peers import Peers, states_of
 from storage_node.log.peers import Positions as ReportedPositions
@@ -160,7 +161,7 @@ class _Watch:
 
 
 class CatchUp:
-    """Fetches missing WAL and newer lineages from the peers, for every volume on this node."""
+    """Fetches missing WAL, lineages and bundles from the peers, for every volume on this node."""
 
     def __init__(
         self, volumes: Volumes, membership: Membership, on_advance: Callable[[], None]
@@ -169,6 +170,7 @@ class CatchUp:
         self._volumes = volumes
         self._membership = membership
         self._peers = Peers(membership)
+        self._bundles = BundleCatchUp(membership)
         self._pulls = asyncio.Semaphore(_PULLS)
         self._on_advance = on_advance
         self._watches: dict[VolumeId, _Watch] = {}
@@ -181,6 +183,11 @@ class CatchUp:
 
     async def run(self) -> None:
         """Poll the peers and fetch what this node lacks, until cancelled."""
+        async with TaskGroup() as tasks:
+            tasks.create_task(self._bundles.run())
+            await self._follow_peers()
+
+    async def _follow_peers(self) -> None:
         try:
             turns, appended = count(), 0
             while True:
@@ -188,6 +195,7 @@ class CatchUp:
                 await self._tick(segments)
                 for gone in self._watches.keys() - self._volumes.names:
                     del self._watches[gone]
+                    self._bundles.forget(gone)
                 before, appended = appended, self._volumes.appends
                 behind = any(each.behind or each.joining for each in segments.values())
                 idle = appended == before and not behind
@@ -218,6 +226,7 @@ class CatchUp:
             for volume in positions:
                 self._watches[volume].checked_at = now
                 segment, found = due[volume], states_of(positions[volume])
+                self._bundles.compare(volume, segment, positions[volume])
                 if self._needs_step(volume, segment, found):
                     tasks.create_task(self._catch_up(volume, segment, found))
                     for name, peer in found.items():

@@ -6,6 +6,7 @@ process does little else, and an fsync of 70 µs is not worth a thread switch.
 
 from __future__ import annotations
 
+import math
 import threading
 import time
 from collections.abc import Callable
@@ -50,6 +51,8 @@ from storage_node.shared_state import SharedState
 
 _HEALTHY_LAG_BYTES = WAL_SEGMENT_BYTES
 """The most WAL that a healthy copy may lack: catch-up fetches it in a fraction of a second."""
+_BUNDLE_GRACE_S = 1.0
+"""How long a healthy copy may lack a bundle that a peer has: the writer may be sending it."""
 _MAX_START = 1 << 62
 """The limit of a start LSN: above any real one, yet all positions fit a signed 64-bit word."""
 
@@ -60,6 +63,9 @@ class Segment:
     Invariant: `state` is durable, except for its `vdl`, which is only a hint; `state.scl` is the
     end of the WAL; and `shared` shows the same to the page process.
     """
+
+    _lacks_bundles_since = math.inf
+    """Since when a peer has had bundles or replication slots that this copy lacks."""
 
     def __init__(
         self, layout: VolumeLayout, *, clock: Callable[[], float] = time.monotonic
@@ -511,6 +517,8 @@ class Segment:
         if damaged:
             pages = ", ".join(format_lsn(lsn) for lsn in damaged[:8])
             return f"{len(damaged)} damaged WAL pages, not served: {pages}"
+        if self._clock() - self._lacks_bundles_since > _BUNDLE_GRACE_S:
+            return self.shared.failure or "it is copying the bundles that it missed from its peers"
         return self.shared.failure
 
     @property
@@ -527,6 +535,11 @@ class Segment:
     def note_caught_up(self) -> None:
         """Record that no peer has more WAL."""
         self.known_end = max(self.state.scl, self.state.lineage.last.start)
+
+    def note_missed_bundles(self, *, missed: bool) -> None:
+        """Record whether a peer has bundles or replication slots that this copy lacks."""
+        since = min(self._lacks_bundles_since, self._clock())
+        self._lacks_bundles_since = since if missed else math.inf
 
     def stranded(self, start: Lsn) -> None:
         """Record that this copy cannot catch up, because the peers with more WAL keep it only from

@@ -198,8 +198,9 @@ class StorageLogService(storage_pb2_grpc.StorageLogServicer):
         answer = storage_pb2.GetPositionsResponse()
         for volume in request.volume_ids:
             with suppress(BorealError):
-                position = position_of(self._node, self._volumes.find(volume))
-                answer.positions[volume].CopyFrom(position)
+                segment = self._volumes.find(volume)
+                answer.positions[volume].CopyFrom(position_of(self._node, segment))
+                answer.positions[volume].bundles.CopyFrom(segment.bundles.inventory)
         return answer
 
     async def GetLog(

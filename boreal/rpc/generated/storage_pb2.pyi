@@ -250,6 +250,7 @@ class Position(_message.Message):
     MEMBERSHIP_EPOCH_FIELD_NUMBER: _builtins.int
     FAILURE_FIELD_NUMBER: _builtins.int
     FLOOR_LSN_FIELD_NUMBER: _builtins.int
+    BUNDLES_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     promised_epoch: _builtins.int
     start_lsn: _builtins.int
@@ -277,6 +278,10 @@ class Position(_message.Message):
     """the GC horizon; 0: unknown"""
     @_builtins.property
     def lineage(self) -> _containers.RepeatedCompositeFieldContainer[_common_pb2.EpochStart]: ...
+    @_builtins.property
+    def bundles(self) -> Global___BundleInventory:
+        """only in the response to GetPositions"""
+
     def __init__(
         self,
         *,
@@ -294,14 +299,64 @@ class Position(_message.Message):
         membership_epoch: _builtins.int = ...,
         failure: _builtins.str = ...,
         floor_lsn: _builtins.int = ...,
+        bundles: Global___BundleInventory | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["bundles", b"bundles"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["encrypted", b"encrypted", "engine", b"engine", "failure", b"failure", "floor_lsn", b"floor_lsn", "lineage", b"lineage", "membership_epoch", b"membership_epoch", "node", b"node", "promised_epoch", b"promised_epoch", "retired_lsn", b"retired_lsn", "scl", b"scl", "start_lsn", b"start_lsn", "system_identifier", b"system_identifier", "vdl", b"vdl", "writer_silent_ms", b"writer_silent_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bundles", b"bundles", "encrypted", b"encrypted", "engine", b"engine", "failure", b"failure", "floor_lsn", b"floor_lsn", "lineage", b"lineage", "membership_epoch", b"membership_epoch", "node", b"node", "promised_epoch", b"promised_epoch", "retired_lsn", b"retired_lsn", "scl", b"scl", "start_lsn", b"start_lsn", "system_identifier", b"system_identifier", "vdl", b"vdl", "writer_silent_ms", b"writer_silent_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Position: _TypeAlias = Position  # noqa: Y015
+
+@_typing.final
+class BundleInventory(_message.Message):
+    """What a node's bundle store holds, so that a peer can tell what it has missed."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class Bundle(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        END_LSN_FIELD_NUMBER: _builtins.int
+        EPOCH_FIELD_NUMBER: _builtins.int
+        end_lsn: _builtins.int
+        epoch: _builtins.int
+        def __init__(
+            self,
+            *,
+            end_lsn: _builtins.int = ...,
+            epoch: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["end_lsn", b"end_lsn", "epoch", b"epoch"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    BUNDLES_FIELD_NUMBER: _builtins.int
+    SLOTS_EPOCH_FIELD_NUMBER: _builtins.int
+    SLOTS_REVISION_FIELD_NUMBER: _builtins.int
+    slots_epoch: _builtins.int
+    """as in ReplicationSlots"""
+    slots_revision: _builtins.int
+    @_builtins.property
+    def bundles(self) -> _containers.RepeatedCompositeFieldContainer[Global___BundleInventory.Bundle]: ...
+    def __init__(
+        self,
+        *,
+        bundles: _abc.Iterable[Global___BundleInventory.Bundle] | None = ...,
+        slots_epoch: _builtins.int = ...,
+        slots_revision: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bundles", b"bundles", "slots_epoch", b"slots_epoch", "slots_revision", b"slots_revision"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BundleInventory: _TypeAlias = BundleInventory  # noqa: Y015
 
 @_typing.final
 class AppendRequest(_message.Message):

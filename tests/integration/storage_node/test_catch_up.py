@@ -3,23 +3,34 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import os
 import signal
 from collections.abc import AsyncIterator
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 import pytest_asyncio
 
-from boreal.errors import StaleEpoch
+from boreal.errors import NoBundle, StaleEpoch
 from boreal.quorum import Lineage, SegmentState
-from boreal.rpc.generated import control_pb2, storage_pb2
+from boreal.rpc.edge import lineage_to_wire, open_channel
+from boreal.rpc.generated import control_pb2, storage_pb2, storage_pb2_grpc
 from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn, NodeName, VolumeId
 from storage_node.log import peers as peers_module
+from storage_node.log.branching import Branching
+from storage_node.log.bundle_catch_up import missed_bundles
+from storage_node.log.bundles import BundleStore
 from storage_node.log.catch_up import MAX_PULL_BYTES, Pull, Stranded, TakeLineage, decide
 from storage_node.log.membership import Membership
+from storage_node.log.state_file import VolumeMetadata
+from storage_node.log.volumes import Volumes
+from tests.integration.storage_node.test_branch import put_bundle
+from tests.integration.storage_node.test_pending_branch import running
 from tests.support.storage_node.node_process import LogClient, NodeProcess, fake_control, log_client
+from tests.support.storage_node.page_volume_kit import storage_config
 from tests.support.waiting import TIMEOUT_S, until_async
 
 START = Lsn(WAL_SEGMENT_BYTES)
@@ -105,6 +116,34 @@ def test_a_promise_is_kept_against_older_lineages() -> None:
     )
 
 
+@pytest.mark.parametrize(
+    ("kept", "peers", "missed"),
+    [
+        ([1, 2], [[1, 5, 6]], {5, 6}),
+        ([1, 6], [[1, 5, 6]], {5}),
+        ([5, 6], [[1, 5, 6]], set()),  # its pages may be gone
+        ([1, 5, 6], [[1, 2, 3], []], set()),  # of a peer that is behind
+        ([], [[5], [6]], {5, 6}),
+    ],
+)
+def test_which_bundles_were_missed(kept, peers, missed):
+    def inventory(ends):
+        return storage_pb2.BundleInventory(bundles=[{"end_lsn": end} for end in ends])
+
+    found = missed_bundles(inventory(kept), [inventory(each) for each in peers])
+    assert {end for end, _ in found} == missed
+
+
+def test_a_missed_bundle_neither_lowers_the_history_nor_deletes_the_writers_upload(tmp_path):
+    store, digest = BundleStore.create(tmp_path), hashlib.sha256(b"").digest()
+    store.put_manifest(storage_pb2.BundleManifest(end_lsn=5))
+    store.receive(digest).finish()
+    store.put_missed(storage_pb2.BundleManifest(end_lsn=6))
+    with pytest.raises(NoBundle):
+        store.put_missed(storage_pb2.BundleManifest(end_lsn=4))
+    assert ([x.end_lsn for x in store.inventory.bundles], store.missing([digest])) == ([6, 5], [])
+
+
 @pytest_asyncio.fixture
 async def nodes(tmp_path: Path) -> AsyncIterator[list[NodeProcess]]:
     async with fake_control() as (_, address):
@@ -147,6 +186,70 @@ async def test_a_node_that_was_away_fetches_log_and_history(nodes: list[NodeProc
         assert (position.promised_epoch, position.scl) == (3, truncate + 77)
         with pytest.raises(StaleEpoch):
             await two.append(1, position.scl, b"x")
+
+
+async def send_bundle(stub, ref, end):
+    """Store a bundle with one file, and slots, as a writer does. Return the file's hash."""
+    data = b"as of %d" % end
+    digest = hashlib.sha256(data).digest()
+    manifest = {"redo_lsn": end, "end_lsn": end, "epoch": 1, "files": [{"sha256": digest}]}
+    await stub.PutContent([storage_pb2.PutContentRequest(volume=ref, sha256=digest, data=data)])
+    await stub.PutManifest(storage_pb2.PutManifestRequest(volume=ref, manifest=manifest))
+    await stub.PutSlots(
+        storage_pb2.PutSlotsRequest(volume=ref, slots={"epoch": 1, "revision": end})
+    )
+    return digest
+
+
+async def test_missed_bundles_are_fetched_after_an_absence_and_for_a_branch(nodes, tmp_path):
+    ahead, behind = nodes
+    async with (
+        log_client(ahead.address) as one,
+        log_client(behind.address) as two,
+        open_channel(ahead.address) as to_ahead,
+        open_channel(behind.address) as to_behind,
+    ):
+        source, copy = map(storage_pb2_grpc.BundlesStub, (to_ahead, to_behind))
+        ref = one.ref(1)
+        for client in (one, two):
+            await client.create(1, START)
+        for stub in (source, copy):
+            await send_bundle(stub, ref, START)
+        await asyncio.to_thread(behind.stop)
+        digests = [await send_bundle(source, ref, START + n) for n in (8, 16, 24)]
+        await asyncio.to_thread(behind.start)
+
+        async def is_level() -> bool:
+            request = storage_pb2.GetPositionsRequest(volume_ids=[one.volume])
+            found = [await x.stub.GetPositions(request, wait_for_ready=True) for x in (one, two)]
+            first, second = (each.positions[one.volume] for each in found)
+            return first.bundles == second.bundles and not second.failure
+
+        await until_async(is_level)
+        request = storage_pb2.FindMissingRequest(volume=ref, sha256=digests)
+        assert not (await copy.FindMissing(request, wait_for_ready=True)).sha256
+        assert (await copy.GetSlots(storage_pb2.GetSlotsRequest(volume=ref))).revision == START + 24
+
+    # A third node is asked for a branch before it has caught up.
+    config, membership = (
+        replace(storage_config(tmp_path / "third"), keeps_pages=False),
+        Membership(),
+    )
+    point = {
+        "bundle_end_lsn": START + 16,
+        "lineage": lineage_to_wire(Lineage.of([(1, START), (2, START + 16)])),
+    }
+    branch = control_pb2.Branch(volume_id="new", parent_id=one.volume, point=point)
+    fleet = control_pb2.StorageHeartbeatResponse(branches=[branch], members=[{"name": "sn-3"}])
+    fleet.members.add(name=A).addresses.log = ahead.address
+    with closing(Volumes(config)) as volumes:
+        parent = volumes.create(one.volume, 1, VolumeMetadata(system_identifier=42, start=START))
+        parent.fill(ONE, START, bytes(16), START + 16)
+        put_bundle(parent, START)
+        membership.learn("sn-3", fleet)
+        async with running(Branching(config, volumes, membership, lambda: None, lambda: None)):
+            await until_async(lambda: volumes.get("new"))
+        assert volumes.find("new").bundles.oldest.end == START + 16
 
 
 async def test_of_many_volumes_those_that_are_behind_are_filled(nodes: list[NodeProcess]) -> None:

@@ -67,6 +67,16 @@ def test_a_stage_waits_until_its_limit_and_is_then_aborted(stage, nodes, limit_s
     assert why in decision.why
 
 
+def test_a_branch_starts_from_the_newest_bundle_although_a_zone_missed_it():
+    view = backtracking(SwitchStage.FINDING, answers=4)
+    answers = {
+        name: PointAnswer(point=replace(POINT, bundle_end=Lsn(end)), log_goes_on=True)
+        for name, end in zip(view.switch.answers, (200, 200, 400, 400), strict=True)
+    }
+    view = replace(view, switch=replace(view.switch, answers=answers))
+    assert volume_switch.advance_volume_switch(view).point.bundle_end == 400
+
+
 def test_a_write_quorum_that_is_late_still_counts():
     late = backtracking(SwitchStage.MAKING, volume_switch.MAKE_S + 1, made=4)
     assert volume_switch.advance_volume_switch(late) == LeaveVolume()
