@@ -14,6 +14,7 @@ from rich.text import Text
 from boreal.client.control import ControlClient, Place, command_identity
 from boreal.comparison.server import Pair, Table
 from boreal.comparison.table import Verdict, catch_up, compare_table
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.engines import MYSQL
 from boreal.errors import BadUsage, BorealError, Failed, Refused, Unreachable
 from boreal.local.cluster import ClusterConfig, where_option
@@ -24,6 +25,9 @@ from boreal_cli.login import Login
 from boreal_cli.remote.addresses import cluster_address, entry_of, instance_address
 
 _WATCH_S: Final = 2.0
+_RETRY_S: Final = 0.25
+_RESTART_S: Final = 30.0
+"""How long a reader that does not serve is waited for. It may be starting, as after a failover."""
 
 
 @dataclass(slots=True)
@@ -34,9 +38,8 @@ class Totals:
     """The names of the readers that were compared completely."""
     equal: int = 0
     different: int = 0
-    errors: int = 0
-    skipped: int = 0
-    """How many tables and readers were left out for a reason that is no sign of a fault."""
+    left_out: int = 0
+    """How many tables and readers could not be compared."""
 
 
 async def instance_logins(place: Place) -> dict[str, Login]:
@@ -76,20 +79,30 @@ class ReaderComparison:
         self._writer = writer
         self._console = console
         self._totals = Totals()
+        self._compared: set[tuple[str, Table]] = set()
 
     async def run(self) -> Totals:
-        """Compare each reader, and return the totals.
-
-        A reader that takes no clients shows no wrong rows, so it is only skipped.
-        """
+        """Compare each reader, and return the totals."""
         for name in sorted(set(self._logins) - {self._writer}):
             try:
-                await self._while_serving(name)
+                await self._across_restarts(name)
             except (Unreachable, Refused) as error:
                 self._skip(f"{name}: its rows were skipped: {error.message}")
             except BorealError as error:
                 self._fail(f"{name}: its rows were not compared: {error.message}")
         return self._totals
+
+    async def _across_restarts(self, name: str) -> None:
+        """Compare one reader's rows with the writer's, waiting a while if it does not serve."""
+        timeout = None
+        while True:
+            try:
+                return await self._while_serving(name)
+            except Unreachable:
+                timeout = timeout or LoadAwareTimeout(_RESTART_S)
+                if timeout.is_over():
+                    raise
+            await asyncio.sleep(_RETRY_S)
 
     async def _while_serving(self, name: str) -> None:
         """Compare one reader's rows with the writer's, for as long as both keep serving in their
@@ -119,7 +132,9 @@ class ReaderComparison:
         try:
             await catch_up(pair)
             for table in sorted(await pair.source.tables() | await pair.replica.tables()):
-                await self._compare_table(pair, name, table)
+                if (name, table) not in self._compared:
+                    await self._compare_table(pair, name, table)
+                    self._compared.add((name, table))
             self._totals.readers.append(name)
         finally:
             await pair.aclose()
@@ -158,7 +173,7 @@ class ReaderComparison:
                 "application_name": "boreal_verify",
                 "client_encoding": "SQL_ASCII",
                 # The planner calls the functions of other roles' indexes.
-                "options": "-c boreal.run_as_owner=on",
+                "options": "-c boreal.run_as_owner=on -c boreal.bypass_rls=on",
             }
             primary, standby = (
                 PostgresServer(connector(each.dsn, **options), row_versions=True) for each in logins
@@ -185,11 +200,11 @@ class ReaderComparison:
         return "`docker restart` or `kubectl delete pod`"
 
     def _skip(self, line: str) -> None:
-        self._totals.skipped += 1
+        self._totals.left_out += 1
         self._print(line, "yellow")
 
     def _fail(self, line: str) -> None:
-        self._totals.errors += 1
+        self._totals.left_out += 1
         self._print(line, "red")
 
     def _print(self, line: str, style: str) -> None:

@@ -32,7 +32,10 @@ from boreal_launcher import AS_MODULE
 
 _BETWEEN_NODES = "compared between nodes only"
 _UNKNOWN = "The pages that were not compared are not necessarily damaged."
-_INCOMPLETE = "INCOMPLETE: not all of the readers' rows were compared; the reasons are above."
+_INCOMPLETE = (
+    "INCOMPLETE: not all of the readers' rows were compared; the reasons are above. --no-readers "
+    "compares only the pages."
+)
 _NODE_REMEDY = (
     "`boreal status` shows which storage nodes are away or behind; once they are back, run "
     "`boreal verify` again."
@@ -119,9 +122,9 @@ async def verify(place: Place, nodes: Sequence[str], console: Console, *, reader
     console.print(table)
     if summary.not_compared:
         console.print(_UNKNOWN, *sorted(remedies), style="yellow")
-    if rows.skipped or rows.errors:
+    if rows.left_out:
         console.print(_INCOMPLETE, style="bold yellow", soft_wrap=True)
-    return summary.differences + summary.not_compared + rows.different + rows.errors
+    return summary.differences + summary.not_compared + rows.different + rows.left_out
 
 
 def _progress(console: Console) -> Progress:
@@ -188,13 +191,14 @@ def _totals(summary: compute_pb2.VerifySummary, engine: str, seconds: float) -> 
 def _add_reader_totals(table: Table, rows: Totals) -> None:
     table.add_row(f"{len(rows.readers)}", f"readers compared: {', '.join(rows.readers) or 'none'}")
     table.add_row(f"{rows.equal}", "tables on readers equal the writer's")
-    left_out = rows.skipped + rows.errors
-    sound = "bold yellow" if left_out else "bold green"
+    sound = "bold yellow" if rows.left_out else "bold green"
     table.add_row(
         f"{rows.different}", "tables differ", style="bold red" if rows.different else sound
     )
-    if left_out:
-        table.add_row(f"{left_out}", "tables or readers left out, see above", style="bold yellow")
+    if rows.left_out:
+        table.add_row(
+            f"{rows.left_out}", "tables or readers left out, see above", style="bold yellow"
+        )
 
 
 def verify_offline(data_dir: Path, place: str, master_key: Path | None = None) -> int:

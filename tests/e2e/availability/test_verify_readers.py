@@ -1,6 +1,7 @@
 """Goal: `boreal verify` names a table whose rows differ on a PostgreSQL reader, and no other.
 
-Method: the reader's file gets an outdated page with a right checksum, while clients write.
+Method: the reader's file gets an outdated page with a right checksum, while clients write. Row
+security hides that table's rows from the master user.
 """
 
 from __future__ import annotations
@@ -45,10 +46,9 @@ def test_an_outdated_page_on_a_reader(cluster):
         session.execute(b"""create table "t\xe9 '%s\\{}" as select '\xe9' as t, 1 as hash""")
     cluster.query("create table toggled as select 1 as n")
     cluster.query("create unlogged table unlogged as select 1 as n")
-    cluster.query("create table hidden (n int)")
-    cluster.query("alter table hidden enable row level security, force row level security")
     cluster.query(CLERKS_INDEX)
     until(lambda: shows_outdated_page(cluster, reader), "a wrong row on the reader")
+    cluster.query("alter table outdated enable row level security, force row level security")
 
     with repeating(cluster, "update toggled set n = -n"):
         code, text = verify(cluster)
@@ -56,4 +56,4 @@ def test_an_outdated_page_on_a_reader(cluster):
     cluster.query("drop database rows")
     cluster.query("drop owned by clerk; drop role clerk")
     assert (code, re.findall(r"(\w+) has other rows", text)) == (1, ["outdated"]), text
-    assert re.findall(r"(\S+) was (?:skipped|not)", text) == ["postgres.public.hidden"], text
+    assert re.findall(r"(\S+) was (?:skipped|not)", text) == [], text

@@ -11,7 +11,13 @@ from click.testing import Result
 from boreal.client.control import connect
 from boreal.local import allocation, cluster
 from boreal.rpc.generated import compute_pb2
+from boreal_cli import reader_rows
 from tests.support.cli.kit import VOLUME, Agent, boreal, boreal_meanwhile, serving
+
+
+@pytest.fixture(autouse=True)
+def _no_wait_for_readers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(reader_rows, "_RESTART_S", 0.0)
 
 
 @pytest.fixture
@@ -53,12 +59,13 @@ async def test_verify_reports_totals(config: cluster.ClusterConfig, agent: Agent
     assert (agent.asked[0].volume.volume_id, agent.asked[0].volume.epoch) == ("vol-1", 4)
 
 
-async def test_the_last_line_says_that_rows_were_left_out(
+async def test_rows_that_were_left_out_are_no_success(
     config: cluster.ClusterConfig, agent: Agent
 ) -> None:
     agent.events = [summary(0)]
+    assert (await verify(config, "--no-readers")).exit_code == 0
     result = await verify(config)  # the reader does not serve
-    assert result.exit_code == 0
+    assert result.exit_code == 1
     assert result.output.splitlines()[-1].startswith("INCOMPLETE")
 
 

@@ -359,6 +359,26 @@ async def test_a_users_slot_is_replaced_by_that_of_storage(postgres: PreparedPos
         session.execute("select pg_drop_replication_slot(%s)", [SLOT])
 
 
+def test_only_the_master_users_own_reads_bypass_row_security_on_request(postgres):
+    def rows(session, table="only hidden"):
+        return session.execute(f"select * from (select n from {table} offset 0) t").fetchall()
+
+    with (
+        postgres.connect(user=MASTER, options="-c boreal.bypass_rls=on") as session,
+        session.transaction(force_rollback=True),
+    ):
+        session.execute(f"""create role tenant createrole; grant tenant to {MASTER};
+            create table hidden as select 1 n; grant select on hidden to tenant;
+            alter table hidden enable row level security, force row level security;
+            create view shown as select n from only hidden; grant select on shown to tenant;
+            prepare early as select n from only hidden""")
+        assert rows(session) == session.execute("execute early").fetchall() == [(1,)]
+        assert session.execute("update only hidden set n = 2").rowcount == 0
+        session.execute("set local role tenant")
+        assert rows(session) == rows(session, "shown") == []
+        assert session.execute("execute early").fetchall() == []
+
+
 def test_the_master_user_gives_and_takes_bypassrls(postgres):
     shown = "select rolbypassrls from pg_roles where rolname = 'reports'"
     with postgres.connect(user=MASTER) as session, session.transaction(force_rollback=True):

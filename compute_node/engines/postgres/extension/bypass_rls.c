@@ -3,16 +3,28 @@
  *
  * The command runs without that option, so PostgreSQL checks all else. No such role may have a name
  * of Boreal's own, which the attribute tells apart from users' (integration.c, cutover.c).
+ *
+ * `boreal verify` must read all rows without changing a role, so it connects with
+ * boreal.bypass_rls. That works only for a user who could give itself the attribute.
  */
 #include "extension.h"
 
 #include "access/xact.h"
+#include "catalog/pg_authid.h"
+#include "catalog/pg_class.h"
 #include "commands/user.h"
 #include "miscadmin.h"
+#include "parser/analyze.h"
+#include "parser/parse_relation.h"
 #include "tcop/utility.h"
 #include "utils/acl.h"
+#include "utils/guc.h"
+#include "utils/rls.h"
+
+static bool bypass_rls;
 
 static ProcessUtility_hook_type next_utility;
+static post_parse_analyze_hook_type next_analyzed;
 
 static List **
 options_of(Node *statement)
@@ -95,9 +107,48 @@ on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
 		check_name(rename->newname);
 }
 
+/* The rewriter adds no policies to a table whose privileges are checked as a superuser's. */
+static void
+exempt_tables(const Query *query)
+{
+	ListCell *cell;
+
+	foreach(cell, query->rtable)
+	{
+		RangeTblEntry *entry = lfirst(cell);
+		RTEPermissionInfo *permissions;
+
+		if (entry->rtekind == RTE_SUBQUERY)
+			exempt_tables(entry->subquery);
+		if (entry->rtekind != RTE_RELATION || entry->relkind != RELKIND_RELATION || entry->inh)
+			continue;
+		permissions = getRTEPermissionInfo(query->rteperminfos, entry);
+		if (permissions->requiredPerms == ACL_SELECT &&
+			check_enable_rls(entry->relid, InvalidOid, true) == RLS_ENABLED &&
+			pg_class_aclcheck(entry->relid, GetUserId(), ACL_SELECT) == ACLCHECK_OK)
+			permissions->checkAsUser = BOOTSTRAP_SUPERUSERID;
+	}
+}
+
+static void
+on_analyzed(ParseState *state, Query *query, JumbleState *jumble)
+{
+	if (next_analyzed)
+		next_analyzed(state, query, jumble);
+	/* A function that runs as its owner keeps the policies. */
+	if (bypass_rls && query->commandType == CMD_SELECT && GetUserId() == GetSessionUserId() &&
+		is_rds_superuser(GetUserId()) && has_createrole_privilege(GetUserId()))
+		exempt_tables(query);
+}
+
 void
 init_bypass_rls(void)
 {
+	DefineCustomBoolVariable(
+		"boreal.bypass_rls", "Lets the master user's SELECT ... FROM ONLY ignore row security.",
+		NULL, &bypass_rls, false, PGC_BACKEND, GUC_NO_SHOW_ALL, NULL, NULL, NULL);
+	next_analyzed = post_parse_analyze_hook;
+	post_parse_analyze_hook = on_analyzed;
 	next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
 	ProcessUtility_hook = on_utility;
 }
