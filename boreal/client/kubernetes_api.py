@@ -40,6 +40,7 @@ API_VERSIONS: Final = {
 }
 """The API version of each kind of object; all other kinds are `v1`."""
 
+_CLUSTER_SCOPED: Final = frozenset({"Namespace", "Node", "PersistentVolume"})
 _ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 _TIMEOUT_S: Final = 30.0
 _ERRORS: Final = {400: BadUsage, 409: NotNow, 422: BadUsage}
@@ -69,11 +70,15 @@ class Namespace:
 
     async def is_terminating(self) -> bool:
         """Whether the namespace itself is being deleted."""
-        found = await self._call("GET", "Namespace", "", None)
+        found = await self.get("Namespace", self.name)
         return "deletionTimestamp" in found["metadata"]
 
+    async def get(self, kind: str, name: str) -> Object:
+        """Fetch one object."""
+        return await self._call("GET", kind, name, None)
+
     async def objects(self, kind: str) -> dict[str, Object]:
-        """Fetch all of the namespace's objects of one kind, by name."""
+        """Fetch all objects of one kind, by name: the namespace's, unless the kind has none."""
         found = await self._call("GET", kind, "", None)
         return {each["metadata"]["name"]: each for each in found["items"]}
 
@@ -141,8 +146,8 @@ class Namespace:
         self, method: str, kind: str, name: str, **options: Any
     ) -> AsyncIterator[ClientResponse]:
         root = f"apis/{API_VERSIONS[kind]}" if kind in API_VERSIONS else "api/v1"
-        inside = "" if kind == "Namespace" else f"{kind.lower()}s/{name}"
-        url = self._server / f"{root}/namespaces/{self.name}/{inside}".rstrip("/")
+        scope = root if kind in _CLUSTER_SCOPED else f"{root}/namespaces/{self.name}"
+        url = self._server / f"{scope}/{kind.lower()}s/{name}".rstrip("/")
         token = (_ACCOUNT / "token").read_text()  # the kubelet rotates it
         headers = {"Authorization": f"Bearer {token}"}
         try:
@@ -171,9 +176,9 @@ def annotation(found: Object, key: str) -> str:
     return str(found["metadata"].get("annotations", {}).get(key, ""))
 
 
-def condition(pod: Object, kind: str) -> Object:
-    """A pod's condition of that type; empty if it has none."""
-    return next((each for each in pod["status"].get("conditions", ()) if each["type"] == kind), {})
+def condition(found: Object, kind: str) -> Object:
+    """A pod's or node's condition of that type; empty if it has none."""
+    return next((x for x in found["status"].get("conditions", ()) if x["type"] == kind), {})
 
 
 def is_ready(pod: Object) -> bool:

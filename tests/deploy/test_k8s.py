@@ -42,7 +42,7 @@ from tests.unit.shared.test_certificates import certificate, host_names
 
 VERSIONS = ("1.35", "1.37")
 """The oldest Kubernetes we run on, and the newest whose schemas we have."""
-CLUSTER_WIDE = {"Namespace", "CustomResourceDefinition"}
+CLUSTER_WIDE = {"Namespace", "CustomResourceDefinition", "ClusterRole", "ClusterRoleBinding"}
 STORAGE_NAMES = [f"sn-{number}" for number in range(1, 7)]
 OTHERS = ("master-password", "master-key", "access-keys.json")
 """Secret files beside certificates, each in a Secret of its own."""

@@ -1,18 +1,23 @@
-"""Goal: the operator reads a real scheduler's messages correctly.
+"""Goal: the operator, with the rights of its manifests, finds a pod whose node is lost.
 
-Method: kube-scheduler tries to place a pod whose local volume is on a cordoned, then removed node.
+Method: kube-scheduler tries to place a pod whose local volume is on a node that is tainted, then
+also removed. Another node stays tainted, as a control plane's does.
 """
 
-from datetime import UTC, datetime, timedelta
+import asyncio
+import shutil
 
 import pytest
 
-from boreal.client.kubernetes_api import COMPONENT_LABEL, NAME_LABEL
-from kubernetes_operator.lost_nodes import lost_pods
-from tests.deploy.manifests import NAMESPACE
+from boreal.client import kubernetes_api
+from boreal.client.kubernetes_api import COMPONENT_LABEL, NAME_LABEL, Namespace
+from boreal.names import HOST
+from kubernetes_operator.lost_nodes import pods_without_node
+from tests.deploy.manifests import DEPLOY, NAMESPACE, render
 from tests.kubernetes.api_server import CORE, api_server
-from tests.kubernetes.test_lost_nodes import storage
 from tests.support.waiting import until
+
+ACCESS = {"ServiceAccount", "Role", "RoleBinding", "ClusterRole", "ClusterRoleBinding"}
 
 
 @pytest.fixture
@@ -24,12 +29,27 @@ def api(tmp_path):
         yield server
 
 
-def test_a_cordoned_node_is_not_lost_and_a_removed_one_is(api):
+@pytest.fixture
+def operator(api, tmp_path, monkeypatch):
+    """The operator's client."""
+    items = [each for each in render(DEPLOY / "k8s" / "base").objects if each["kind"] in ACCESS]
+    api.kubectl("apply", "--filename=-", given={"apiVersion": "v1", "kind": "List", "items": items})
+    (tmp_path / "token").write_text(api.kubectl("create", "token", "operator").strip())
+    shutil.copy(api.authority, tmp_path / "ca.crt")
+    monkeypatch.setattr(kubernetes_api, "_ACCOUNT", tmp_path)
+    monkeypatch.setenv("KUBERNETES_SERVICE_HOST", HOST)
+    monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(api.port))
+    return Namespace(NAMESPACE)
+
+
+def test_a_tainted_node_is_not_lost_and_a_removed_one_is(api, operator):
+    status = {
+        "allocatable": {"cpu": "1", "memory": "1Gi", "pods": "10"},
+        "conditions": [{"type": "Ready", "status": "True"}],
+    }
     for name in "abc":
-        room = {"allocatable": {"cpu": "1", "memory": "1Gi", "pods": "10"}}
-        api.apply(
-            "v1", "Node", name, {"at": name}, spec={"unschedulable": name == "a"}, status=room
-        )
+        taints = [] if name == "c" else [{"key": "maintenance", "effect": "NoSchedule"}]
+        api.apply("v1", "Node", name, {"at": name}, spec={"taints": taints}, status=status)
     size = {"storage": "1Gi"}
     disk = {"accessModes": ["ReadWriteOnce"], "storageClassName": ""}
     on_a = {"matchExpressions": [{"key": "at", "operator": "In", "values": ["a"]}]}
@@ -46,15 +66,10 @@ def test_a_cordoned_node_is_not_lost_and_a_removed_one_is(api):
         "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}],
     }
 
-    def is_lost():
-        api.apply(
-            "v1", "Pod", "sn-6", {NAME_LABEL: "boreal", COMPONENT_LABEL: "storage"}, spec=spec
-        )
-        until(lambda: "node affinity" in str(api.objects(f"{CORE}/pods")["sn-6"]["status"]))
-        pod = api.objects(f"{CORE}/pods")["sn-6"]
-        api.kubectl("delete", "pod/sn-6")
-        return bool(lost_pods(storage(5, pod), datetime.now(UTC) + timedelta(hours=2), 3600, {}))
-
-    assert not is_lost()
+    api.apply("v1", "Pod", "sn-6", {NAME_LABEL: "boreal", COMPONENT_LABEL: "storage"}, spec=spec)
+    until(lambda: "node affinity" in str(api.objects(f"{CORE}/pods")["sn-6"]["status"]))
+    pods = api.objects(f"{CORE}/pods").values()
+    assert asyncio.run(pods_without_node(operator, pods)) == []
+    assert not asyncio.run(operator.is_terminating())
     api.kubectl("delete", "node/a")
-    until(is_lost)
+    assert asyncio.run(pods_without_node(operator, pods)) == ["sn-6"]

@@ -30,7 +30,36 @@ rules:
     verbs: [list, delete]
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
-    verbs: [delete]
+    verbs: [get, delete]
+---
+# To tell a lost node from one that is only tainted or full. Without it, no pod is replaced.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: boreal-operator
+  labels:
+    app.kubernetes.io/component: operator
+rules:
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [list]
+  - apiGroups: [""]
+    resources: [persistentvolumes]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: boreal-operator  # an overlay for a second namespace must rename it
+  labels:
+    app.kubernetes.io/component: operator
+subjects:
+  - kind: ServiceAccount
+    name: operator
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: boreal-operator
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
