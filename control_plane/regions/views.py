@@ -150,6 +150,13 @@ def own_state(member: Member) -> MemberState:
         for each in entry.service.instances.statuses()
         if each.alive
     )
+    writer = entry.service.state.current.writer
+    state.logical_slots[:] = [
+        slot
+        for each in entry.service.instances.statuses()
+        if writer and each.status.instance == writer.instance
+        for slot in each.status.logical_slots
+    ]
     chosen = {each.name: identifier_of(each) for each in entry.spec.instances}
     for each in state.instances:
         each.identifier = chosen.get(each.name, each.name)

@@ -713,6 +713,7 @@ class ComputeStatus(_message.Message):
     PAUSING_FIELD_NUMBER: _builtins.int
     ENGINE_FIELD_NUMBER: _builtins.int
     PASSWORD_FLEET_FIELD_NUMBER: _builtins.int
+    LOGICAL_SLOTS_FIELD_NUMBER: _builtins.int
     instance: _builtins.str
     incarnation: _builtins.str
     """changes with every start of PostgreSQL"""
@@ -768,6 +769,10 @@ class ComputeStatus(_message.Message):
 
     @_builtins.property
     def engine(self) -> Global___Engine: ...
+    @_builtins.property
+    def logical_slots(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """writers: the users' replication slots that the volume stores"""
+
     def __init__(
         self,
         *,
@@ -799,10 +804,11 @@ class ComputeStatus(_message.Message):
         pausing: _builtins.bool = ...,
         engine: Global___Engine | None = ...,
         password_fleet: _builtins.str = ...,
+        logical_slots: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["engine", b"engine", "volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bundle_end_lsn", b"bundle_end_lsn", "capacity_acu", b"capacity_acu", "crashing", b"crashing", "cut_off", b"cut_off", "engine", b"engine", "flush_lsn", b"flush_lsn", "followers", b"followers", "handover", b"handover", "incarnation", b"incarnation", "instance", b"instance", "links", b"links", "membership_epoch", b"membership_epoch", "password_fleet", b"password_fleet", "pausing", b"pausing", "postgres_pid", b"postgres_pid", "received_lsn", b"received_lsn", "replay_lag_us", b"replay_lag_us", "replay_lsn", b"replay_lsn", "replayable_lsn", b"replayable_lsn", "rpo_blocked", b"rpo_blocked", "shipped_bytes", b"shipped_bytes", "state", b"state", "takes_clients", b"takes_clients", "tier", b"tier", "timeline", b"timeline", "upgrade_step", b"upgrade_step", "vdl", b"vdl", "volume", b"volume"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bundle_end_lsn", b"bundle_end_lsn", "capacity_acu", b"capacity_acu", "crashing", b"crashing", "cut_off", b"cut_off", "engine", b"engine", "flush_lsn", b"flush_lsn", "followers", b"followers", "handover", b"handover", "incarnation", b"incarnation", "instance", b"instance", "links", b"links", "logical_slots", b"logical_slots", "membership_epoch", b"membership_epoch", "password_fleet", b"password_fleet", "pausing", b"pausing", "postgres_pid", b"postgres_pid", "received_lsn", b"received_lsn", "replay_lag_us", b"replay_lag_us", "replay_lsn", b"replay_lsn", "replayable_lsn", b"replayable_lsn", "rpo_blocked", b"rpo_blocked", "shipped_bytes", b"shipped_bytes", "state", b"state", "takes_clients", b"takes_clients", "tier", b"tier", "timeline", b"timeline", "upgrade_step", b"upgrade_step", "vdl", b"vdl", "volume", b"volume"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -466,6 +466,7 @@ class MemberState(_message.Message):
     TRANSFERRED_BYTES_FIELD_NUMBER: _builtins.int
     ERROR_FIELD_NUMBER: _builtins.int
     INSTANCES_FIELD_NUMBER: _builtins.int
+    LOGICAL_SLOTS_FIELD_NUMBER: _builtins.int
     region: _builtins.str
     stage: Global___MemberState.Stage.ValueType
     reachable: _builtins.bool
@@ -489,6 +490,10 @@ class MemberState(_message.Message):
     error: _builtins.str
     @_builtins.property
     def instances(self) -> _containers.RepeatedCompositeFieldContainer[Global___MemberInstance]: ...
+    @_builtins.property
+    def logical_slots(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """its writer's, as in ComputeStatus; a role change drops them"""
+
     def __init__(
         self,
         *,
@@ -505,10 +510,11 @@ class MemberState(_message.Message):
         transferred_bytes: _builtins.int = ...,
         error: _builtins.str = ...,
         instances: _abc.Iterable[Global___MemberInstance] | None = ...,
+        logical_slots: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["connected", b"connected", "durable_lsn", b"durable_lsn", "error", b"error", "instances", b"instances", "lag_bytes", b"lag_bytes", "lag_us", b"lag_us", "oldest_xmin", b"oldest_xmin", "reachable", b"reachable", "received_bytes", b"received_bytes", "region", b"region", "reported_unix_us", b"reported_unix_us", "stage", b"stage", "transferred_bytes", b"transferred_bytes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["connected", b"connected", "durable_lsn", b"durable_lsn", "error", b"error", "instances", b"instances", "lag_bytes", b"lag_bytes", "lag_us", b"lag_us", "logical_slots", b"logical_slots", "oldest_xmin", b"oldest_xmin", "reachable", b"reachable", "received_bytes", b"received_bytes", "region", b"region", "reported_unix_us", b"reported_unix_us", "stage", b"stage", "transferred_bytes", b"transferred_bytes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
