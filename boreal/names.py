@@ -78,6 +78,8 @@ MAX_REPLICATED_DATABASES: Final = 5
 """The most databases that all integrations of a PostgreSQL cluster replicate together. Each takes a
 replication slot and a WAL sender.
 """
+INTEGRATION_SLOT_PREFIX: Final = "zero_etl_"
+"""How the names of the integrations' replication slots begin."""
 DEFAULT_RETENTION_DAYS: Final = 7
 """The default backup retention period in a fleet with an archive URL."""
 MAX_RETENTION_DAYS: Final = 35

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import wraps
 from pathlib import Path
@@ -233,6 +233,14 @@ def data_dir_option(verb: Callable[..., Any]) -> Callable[..., Any]:
         callback=lambda _ctx, _param, path: path.absolute(),
         help="Use the fleet in this directory. You can also set $BOREAL_DATA_DIR.",
     )(run)
+
+
+def agree_to_slot_loss(operation: str, slots: Sequence[str]) -> None:
+    """Name the replication slots that `operation` drops, if any, and ask. Raises BadUsage."""
+    from boreal.operations.logical_slots import loss
+
+    if slots and not agrees(f"{loss(operation, slots)} Go on?"):
+        raise BadUsage("nothing was changed; answer y, or say --yes in a script")
 
 
 def agrees(question: str) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Final
 
@@ -13,6 +13,7 @@ from boreal.engines import POSTGRES
 from boreal.errors import BadUsage
 from boreal.model.identifiers import identifier_of
 from boreal.names import ENGINE_TITLES, FIRST, check_name
+from boreal.operations import logical_slots
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, EngineBuild, InstanceSpec
 from boreal_console.commands import Action, AwsCommand, Command, Field, ManualCommand, boreal
 from boreal_console.fleet import STANDALONE, Fleet
@@ -120,25 +121,43 @@ def upgrade(fleet: Fleet, cluster: str, build: EngineBuild) -> Action:
     )
 
 
-def switch_over_region(fleet: Fleet, name: str, region: str) -> Action:
-    """Build the action that makes a global cluster's secondary its primary, without data loss."""
+def _with_slot_loss(effect: str, slots: Sequence[str]) -> str:
+    return f"{effect} {logical_slots.loss('It', slots)}" if slots else effect
+
+
+def _agreed_to(slots: Sequence[str]) -> list[str]:
+    """The option that drops the slots. Without it the command refuses to drop any."""
+    return ["--yes"] if slots else []
+
+
+def switch_over_region(fleet: Fleet, name: str, region: str, slots: Sequence[str]) -> Action:
+    """Build the action that makes a global cluster's secondary its primary, with every commit.
+
+    `slots` are the primary's logical replication slots.
+    """
+    arguments = (name, "--to", region, *_agreed_to(slots))
     return Action(
         label="Switch over",
         title=f"Switch {name} over to {region}",
-        effect=f"Makes {region} the primary. No commit is lost, but the writer's sessions end.",
-        command=lambda _: boreal(fleet.setup, "global switchover", name, "--to", region),
+        effect=_with_slot_loss(
+            f"Makes {region} the primary. No commit is lost, but the writer's sessions end.", slots
+        ),
+        command=lambda _: boreal(fleet.setup, "global switchover", *arguments),
         destructive=True,
     )
 
 
-def fail_over_region(fleet: Fleet, name: str, region: str) -> Action:
+def fail_over_region(fleet: Fleet, name: str, region: str, slots: Sequence[str]) -> Action:
     """Build the action that makes a secondary the primary at once, when the primary is lost."""
     arguments = (name, "--to", region, "--allow-data-loss")
     return Action(
         label="Fail over",
         title=f"Fail {name} over to {region}",
-        effect=f"Makes {region} the primary at once. Commits that have not reached it are missing "
-        "afterwards; the former primary keeps them as a snapshot when it comes back.",
+        effect=_with_slot_loss(
+            f"Makes {region} the primary at once. Commits that have not reached it are missing "
+            "afterwards; the former primary keeps them as a snapshot when it comes back.",
+            slots,
+        ),
         command=lambda _: boreal(fleet.setup, "global failover", *arguments),
         destructive=True,
     )
@@ -229,20 +248,26 @@ def restore(fleet: Fleet, source: str) -> Action:
     )
 
 
-def backtrack(fleet: Fleet, cluster: str) -> Action:
-    """Build the action that backtracks a cluster to an earlier time or LSN."""
+def backtrack(fleet: Fleet, cluster: str, slots: Sequence[str] = ()) -> Action:
+    """Build the action that backtracks a cluster, which has these logical replication slots, to an
+    earlier time or LSN.
+    """
 
     def command(given: Mapping[str, str]) -> Command:
         if not given["to"]:
             raise BadUsage("enter a time or an LSN")
         target, note = _moment(given["to"])
-        return boreal(fleet.setup, "backtrack", "--to", str(target), cluster=cluster, note=note)
+        arguments = ("--to", str(target), *_agreed_to(slots))
+        return boreal(fleet.setup, "backtrack", *arguments, cluster=cluster, note=note)
 
     return Action(
         label="Backtrack",
         title=f"Backtrack {cluster}",
-        effect="Takes the cluster to an earlier state, and ends all sessions. Later commits "
-        "disappear; a backtrack to a later time brings them back.",
+        effect=_with_slot_loss(
+            "Takes the cluster to an earlier state, and ends all sessions. Later commits "
+            "disappear; a backtrack to a later time brings them back. Subscriptions are disabled.",
+            slots,
+        ),
         fields=(Field(name="to", label="To", hint=_TIME_HINT),),
         command=command,
         destructive=True,

@@ -20,7 +20,7 @@ from boreal.local.ports import free_ports
 from boreal.local.processes import LocalProcesses
 from boreal.model.capacity import CapacityRange
 from boreal.names import DEFAULT_TIER
-from boreal.operations import current, instances, lifecycle, rehearsal
+from boreal.operations import current, instances, lifecycle, logical_slots, rehearsal
 from boreal.operations.regions import links
 from boreal.operations.reporter import Silent
 from boreal.operations.up_options import UpOptions
@@ -140,14 +140,23 @@ class Cluster:
         fleets = [each._config() for each in (self, *others)]  # noqa: SLF001
         asyncio.run(links.link_all(fleets, round_trip_ms, Silent()))
 
-    def switch_over_here(self, *, allow_data_loss: bool = False) -> None:
-        """Make this secondary the primary. With `allow_data_loss` it is a region failover."""
+    def switch_over_here(self, *, allow_data_loss: bool = False, drop_slots: bool = False) -> None:
+        """Make this secondary the primary. With `allow_data_loss` it is a region failover.
+
+        Either drops the primary's logical replication slots. If it has any, a switchover raises
+        BadUsage unless `drop_slots` is given.
+        """
 
         async def change(config: cluster.ClusterConfig) -> None:
             async with connect(config) as control:
                 name = (await control.catalog.get("")).state.membership.global_cluster
                 if not name:
                     raise BadUsage("this cluster is not a member of a global cluster")
+                if not (allow_data_loss or drop_slots):
+                    state = await control.regions.get(name)
+                    if slots := await logical_slots.of_primary(config, state):
+                        loss = logical_slots.loss("A switchover", slots)
+                        raise BadUsage(f"nothing was changed. {loss} Pass drop_slots=True")
                 call = control.regions.failover if allow_data_loss else control.regions.switchover
                 await call(name, config.fleet.region)
 

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.errors import BadUsage
 from boreal.local.cluster import ClusterConfig
+from boreal.operations import logical_slots
 from boreal.operations.regions import links
 from boreal.rpc.generated.regions_pb2 import GlobalClusterState, MemberState, RoleChange
 from boreal.types import format_lsn
@@ -46,7 +47,7 @@ def target_of(state: GlobalClusterState, here: str, named: str | None) -> str:
 
 
 async def switch_over(place: Place, state: GlobalClusterState, target: str) -> str:
-    """Make `target` the primary region without data loss; return the message for the user."""
+    """Make `target` the primary region without losing a commit; return the message for the user."""
     async with connect(place) as control:
         done = await of_control_plane(control.regions.switchover(state.record.name, target), place)
     return (
@@ -56,7 +57,7 @@ async def switch_over(place: Place, state: GlobalClusterState, target: str) -> s
 
 
 def risk(state: GlobalClusterState, target: str) -> str:
-    """The warning that says which commits a failover to `target` may lose."""
+    """The warning that says which commits and slots a failover to `target` may lose."""
     members = {each.region: each for each in state.members}
     primary, own = state.record.primary, members.get(target, MemberState())
     lines = [
@@ -64,7 +65,9 @@ def risk(state: GlobalClusterState, target: str) -> str:
         "After a failover, later commits are missing on the new primary.",
     ]
     if members.get(primary, MemberState()).reachable:
-        lines.append(f"{primary} still answers, so `boreal global switchover` would lose nothing.")
+        lines.append(
+            f"{primary} still answers, so `boreal global switchover` would lose no commit."
+        )
     furthest = max(
         (each for each in state.members if each.region != primary and each.reachable),
         key=lambda each: each.durable_lsn,
@@ -73,6 +76,8 @@ def risk(state: GlobalClusterState, target: str) -> str:
     if furthest.durable_lsn > own.durable_lsn:
         ahead = furthest.durable_lsn - own.durable_lsn
         lines.append(f"{furthest.region} has {ahead:,} bytes more of that WAL.")
+    if slots := logical_slots.reported_by_primary(state):
+        lines.append(logical_slots.loss("A failover", slots))
     return "\n".join(lines)
 
 

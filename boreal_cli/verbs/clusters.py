@@ -15,6 +15,7 @@ from boreal.names import ENGINE_TITLES
 from boreal_cli.backup_options import ArchiveUrl, RetentionDays, master_key_option, retention_option
 from boreal_cli.capacity_options import capacity_option
 from boreal_cli.common import (
+    agree_to_slot_loss,
     agrees,
     cluster_option,
     data_dir_option,
@@ -82,14 +83,16 @@ def pause_with(capacity: CapacityRange | None, pause_after_s: int) -> int | None
 @click.command()
 @cluster_option
 @click.option("--to", "moment", required=True, type=When(), help=f"Rewind to this point. {_WHEN}")
-def backtrack(data_dir: Path, moment: RecoveryTarget) -> None:
+@click.option("--yes", is_flag=True, help="Drop logical replication slots without asking.")
+def backtrack(data_dir: Path, moment: RecoveryTarget, yes: bool) -> None:
     """Rewind a cluster in place to an earlier point in time.
 
     Afterwards the cluster contains exactly the transactions that were committed by that point. All
     sessions are closed, and the command returns when the cluster accepts connections again.
 
     Later transactions are not deleted: you can get them back with another backtrack to a later
-    point. See docs/history.md.
+    point. Logical replication slots do not come back, so the command asks before it drops any.
+    Subscriptions are disabled. See docs/history.md.
 
     \b
     Examples:
@@ -97,8 +100,11 @@ def backtrack(data_dir: Path, moment: RecoveryTarget) -> None:
     """
     import asyncio
 
+    from boreal.operations import logical_slots
     from boreal_cli.backtrack import run
 
+    if not yes:
+        agree_to_slot_loss("A backtrack", asyncio.run(logical_slots.of_cluster(place_of(data_dir))))
     for line in asyncio.run(run(place_of(data_dir), str(moment))):
         click.echo(line)
 

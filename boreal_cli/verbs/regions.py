@@ -12,7 +12,14 @@ from boreal.model.capacity import CapacityRange
 from boreal.model.regions import display_name, display_region
 from boreal.names import FIRST, MAX_INSTANCES
 from boreal_cli.capacity_options import capacity_option
-from boreal_cli.common import Verbs, agrees, data_dir_option, not_empty, place_of
+from boreal_cli.common import (
+    Verbs,
+    agree_to_slot_loss,
+    agrees,
+    data_dir_option,
+    not_empty,
+    place_of,
+)
 from boreal_cli.regions.options import region_name, round_trip_option
 from boreal_cli.verbs.clusters import port_option
 
@@ -88,11 +95,13 @@ def status(data_dir: Path, name: str | None, as_json: bool) -> None:
 @data_dir_option
 @_NAME
 @_TO
-def switchover(data_dir: Path, name: str | None, to: str | None) -> None:
+@click.option("--yes", is_flag=True, help="Drop logical replication slots without asking.")
+def switchover(data_dir: Path, name: str | None, to: str | None, yes: bool) -> None:
     """Promote a secondary to be the primary, without losing any commit.
 
-    Both regions must be reachable. The former primary becomes a secondary. NAME is the global
-    cluster, and can be omitted if there is only one.
+    Both regions must be reachable. The former primary becomes a secondary. Its logical replication
+    slots are dropped, so the command asks first if there are any. NAME is the global cluster, and
+    can be omitted if there is only one.
 
     \b
     Examples:
@@ -100,10 +109,13 @@ def switchover(data_dir: Path, name: str | None, to: str | None) -> None:
     """
     import asyncio
 
+    from boreal.operations import logical_slots
     from boreal.operations.interrupt import on_interrupt
     from boreal_cli.regions import role_changes
 
     place, state, target = asyncio.run(role_changes.plan(place_of(data_dir), name, to))
+    if not yes:
+        agree_to_slot_loss("A switchover", asyncio.run(logical_slots.of_primary(place, state)))
     with on_interrupt(
         lambda: (
             "interrupted. The switchover will finish or be rolled back; see `boreal global status`"
@@ -119,7 +131,8 @@ def switchover(data_dir: Path, name: str | None, to: str | None) -> None:
 @click.option(
     "--allow-data-loss",
     is_flag=True,
-    help="Accept the possible loss of commits without asking for confirmation.",
+    help="Accept the possible loss of commits, and that of logical replication slots, without "
+    "asking for confirmation.",
 )
 def failover(data_dir: Path, name: str | None, to: str | None, allow_data_loss: bool) -> None:
     """Promote a secondary after the primary region has been lost.

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from boreal_cli.common import cluster_option, place_of
+from boreal_cli.common import agree_to_slot_loss, cluster_option, place_of
 from boreal_cli.table import room, show
 
 
@@ -20,8 +20,9 @@ from boreal_cli.table import room, show
     help="Reset this setting to its default. You can repeat this option.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
+@click.option("--yes", is_flag=True, help="Drop logical replication slots without asking.")
 def settings(
-    data_dir: Path, changes: tuple[str, ...], reset: tuple[str, ...], as_json: bool
+    data_dir: Path, changes: tuple[str, ...], reset: tuple[str, ...], as_json: bool, yes: bool
 ) -> None:
     """List or change the database server's settings on all instances of a cluster.
 
@@ -39,9 +40,13 @@ def settings(
     """
     import asyncio
 
+    from boreal.operations.logical_slots import dropped_by_settings
     from boreal.operations.settings import change_typed
     from boreal_cli.settings import to_json, to_lines
 
+    if not yes:
+        slots = asyncio.run(dropped_by_settings(place_of(data_dir), changes, reset))
+        agree_to_slot_loss("Turning logical replication off", slots)
     found = asyncio.run(change_typed(place_of(data_dir), changes, reset))
     if as_json:
         import json

@@ -8,6 +8,7 @@ from typing import Final
 
 from boreal.engines import POSTGRES
 from boreal.names import ENGINE_TITLES
+from boreal.operations.logical_slots import reported_by_primary
 from boreal.rpc.generated.regions_pb2 import GlobalClusterState, LinkState, Member, MemberState
 from boreal_console import actions
 from boreal_console.formatting import UNKNOWN, number, size
@@ -88,7 +89,10 @@ def _member(
         changes = [actions.fail_over_region]
         if record.primary in up and not owner.change:
             changes.append(actions.switch_over_region)
-        offers = [offer(each(tab.fleet, record.name, member.region), "small") for each in changes]
+        slots = reported_by_primary(owner)
+        offers = [
+            offer(each(tab.fleet, record.name, member.region, slots), "small") for each in changes
+        ]
     has_lag = not is_primary and state.stage == MemberState.FOLLOWING
     return [
         node("strong", member.region),

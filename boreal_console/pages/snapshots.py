@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 
 from boreal.client.history import History, history_of
+from boreal.operations.logical_slots import last_reported
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.types import format_lsn
 from boreal_console import actions
@@ -38,9 +39,9 @@ def build(tab: Tab) -> None:
     async def content() -> list[Node]:
         below = descendants((await fleet.listing()).entries, name)
         entry = await fleet.entry(name)
-        history = history_of(await fleet.control.of(name).cluster_status())
+        status = await fleet.control.of(name).cluster_status()
         return [
-            _history(tab, history),
+            _history(tab, history_of(status), last_reported(status)),
             _backup(entry),
             _snapshots(tab, [each for each in below if each.spec.snapshot]),
             _clones(tab, [each for each in below if not each.spec.snapshot]),
@@ -49,7 +50,7 @@ def build(tab: Tab) -> None:
     tab.live(content, 2.0)
 
 
-def _history(tab: Tab, history: History) -> Node:
+def _history(tab: Tab, history: History, slots: list[str]) -> Node:
     at = history.oldest_at
     figures = node(
         ".figures.plain",
@@ -61,7 +62,7 @@ def _history(tab: Tab, history: History) -> Node:
         figure("Earliest LSN", format_lsn(history.oldest) if history.oldest else UNKNOWN),
         figure("WAL kept", size(history.log_bytes), "on each storage node"),
     )
-    backtrack = offer(actions.backtrack(tab.fleet, tab.selection.cluster))
+    backtrack = offer(actions.backtrack(tab.fleet, tab.selection.cluster, slots))
     return card("History", figures, aside=[backtrack])
 
 

@@ -7,10 +7,12 @@ from collections.abc import Container
 from dataclasses import replace
 
 from boreal.errors import Internal, Refused
+from boreal.model.cluster_id import rewound
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId
 from control_plane.cluster import (
     branches,
     events,
+    membership,
     membership_change,
     replica,
 )
@@ -324,7 +326,15 @@ class ControlState(Store):
                 branches.end_volume_switch(db)
             else:
                 branches.advance(db, SwitchStage.ARRIVING)
+                if switch.point and not switch.adopts:
+                    self._record_backtrack(db, switch.point.lineage.last.epoch)
             events.append(db, recorded)
+
+    def _record_backtrack(self, db: sqlite3.Connection, epoch: Epoch) -> None:
+        """Change the cluster's id, so that the next writer disables the subscriptions."""
+        old, (first_volume, _) = self._current.membership, self._current.volume_history[0]
+        cluster_id = rewound(old.cluster_id or first_volume, epoch)
+        membership.write(db, replace(old, cluster_id=cluster_id))
 
     def abort_volume_switch(self, *recorded: Event) -> None:
         """Abort the volume switch in progress, and abandon its new volume."""

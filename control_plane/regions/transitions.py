@@ -18,6 +18,7 @@ from enum import Enum
 from typing import Final
 
 from boreal.errors import BadUsage, NotNow, Refused
+from boreal.model.cluster_id import rewound
 from boreal.model.regions import describe_role, region_number
 from boreal.quorum.terms import Term, next_term, term_of, term_start
 from boreal.rpc.generated.region_messages_pb2 import Joined
@@ -296,6 +297,8 @@ def _promote_unplanned(old: Membership, known: GlobalCluster, facts: Facts) -> S
     record.term, record.primary = _own_term(replace(old, record=known), facts), facts.region
     record.handover_volume, record.handover_lsn = "", 0
     new = _promoted(old, record, Change.FAILOVER, facts)
+    if old.cluster_id:  # its subscriptions would lack the changes in the lost commits
+        new = replace(new, cluster_id=rewound(old.cluster_id, new.floor))
     lost = f"any commit made in {old.record.primary}"
     if old.has_wal_of_primary:
         complete_us = _report(old, facts).complete_unix_us

@@ -9,6 +9,7 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 
 from boreal.errors import CorruptData
+from boreal.names import INTEGRATION_SLOT_PREFIX
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.system.files import remove_with_drafts, sync_directory, write_atomic
 
@@ -67,7 +68,7 @@ class Record:
         """
         digest = hashlib.sha256(f"{self.id}/{database}".encode()).hexdigest()
         prefix = "".join(each for each in self.id.lower() if each in "0123456789abcdef")[:8]
-        return f"zero_etl_{prefix}_{digest[:16]}"
+        return f"{INTEGRATION_SLOT_PREFIX}{prefix}_{digest[:16]}"
 
     def save(self, directory: Path) -> None:
         """Write the record's file atomically and durably."""

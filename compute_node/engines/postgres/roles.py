@@ -83,6 +83,7 @@ class Roles:
         if writer := self.writer:
             status.timeline = writer.timeline
             status.rpo_blocked = writer.regions.gate.is_blocked
+            status.logical_slots.extend(writer.slots.names)
             status.flush_lsn = writer.shipper.end
             status.shipped_bytes = writer.shipper.shipped_bytes
             if links:

@@ -260,7 +260,7 @@ def test_a_clone_by_the_aws_api_leaves_the_slot_alone_though_killed(cluster: Loc
 
 @pytest.mark.long
 def test_a_clones_own_subscription_is_its_own_only(cluster: LocalCluster) -> None:
-    """It outlives a crash and a backtrack of the clone; a restore of the clone does not get it."""
+    """It outlives a crash of the clone, a backtrack disables it, and a restore detaches it."""
     own = [("own", True, "own"), ("taken", False, None)]
     with subscribed(cluster) as (publisher, source):
         before_the_clone = datetime.now(UTC)
@@ -273,7 +273,8 @@ def test_a_clones_own_subscription_is_its_own_only(cluster: LocalCluster) -> Non
             subscribed_at = datetime.now(UTC)
             send(publisher, dev)
             dev.boreal("backtrack", f"--to={subscribed_at}")
-            assert dev.query(SUBSCRIPTIONS) == own
+            assert dev.query(SUBSCRIPTIONS) == [("own", False, "own"), ("taken", False, None)]
+            dev.query("alter subscription own enable")
             send(publisher, dev)
 
             cluster.boreal("snapshot", "subscribed", "--from=subscriber")

@@ -72,7 +72,11 @@ def test_one_file_verifies_the_servers_of_both_regions(west, tmp_path):
 
 
 def test_what_would_lose_something_is_refused(east, west):
-    assert "switchover` would lose nothing" in west.global_("failover", check=False)
+    east.query("select pg_create_logical_replication_slot('changes', 'pgoutput')")
+    assert "data again: changes" in west.global_("switchover", check=False)
+    until(lambda: "data again: changes" in west.global_("failover", check=False), "the report")
+    east.query("select pg_drop_replication_slot('changes')")
+    assert "switchover` would lose no commit" in west.global_("failover", check=False)
     assert "nothing was detached" in west.global_("detach", check=False)
     assert f"has secondaries in {WEST}" in east.global_("delete", "main-global", check=False)
     assert "main-global" in east.global_("unlink", WEST, check=False)

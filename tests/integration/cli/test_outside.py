@@ -117,6 +117,19 @@ async def test_failover_and_events(elsewhere: Elsewhere) -> None:
     assert json.loads(listed.output)["kind"] == "volume_created"
 
 
+@pytest.mark.parametrize("writer_is_alive", [True, False])
+async def test_a_backtrack_names_the_slots_that_it_would_drop_and_asks(elsewhere, writer_is_alive):
+    _, writer = elsewhere.control.status.instances
+    writer.alive = writer_is_alive
+    writer.status.logical_slots.extend(["audit", "orders"])
+    refused = await elsewhere.boreal("backtrack", "--to=0/3A5F2C8")
+    assert refused.exit_code != 0
+    assert "audit, orders" in refused.output
+    assert elsewhere.control.asked.backtracks == []
+    assert (await elsewhere.boreal("backtrack", "--to=0/3A5F2C8", "--yes")).exit_code == 0
+    assert elsewhere.control.asked.backtracks == [(0x3A5F2C8, 0)]
+
+
 async def test_a_backtrack_tells_what_undoes_it(elsewhere: Elsewhere) -> None:
     told = (await elsewhere.boreal("backtrack", "--to=2025-12-20T13:00:00Z")).output
     assert "as it was at 0/3A5F2C8; it took 2.47 s" in told

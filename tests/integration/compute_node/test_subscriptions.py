@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from boreal.model.cluster_id import rewound
 from compute_node.engines.postgres.server import subscriptions
 from compute_node.orders import ClusterIdentity
 from tests.support.admin_sessions import admin_sessions
@@ -20,6 +21,7 @@ from tests.support.waiting import until
 PARENT = ClusterIdentity(id="vol-parent")
 CLONE = ClusterIdentity(id="vol-clone", inherited=True)
 CLONE_THAT_RAN = ClusterIdentity(id="vol-clone")
+REWOUND = ClusterIdentity(id=rewound(PARENT.id, 7))
 
 STATE = "select subenabled, subslotname::text from pg_subscription"
 ATTACHED, DETACHED = [(True, "taken")], [(False, None)]
@@ -91,6 +93,19 @@ async def test_only_another_clusters_subscriptions_are_detached(
         await start_as(server, cluster)
     until(lambda: server.run(LAUNCHER) == RUNNING)
     assert server.run(STATE) == state
+
+
+async def test_a_subscription_is_disabled_once_after_its_cluster_gave_up_commits(
+    server: PreparedPostgres,
+) -> None:
+    for cluster in (PARENT, REWOUND):
+        await start_as(server, cluster)
+    assert server.run(STATE) == [(False, "taken")]
+    server.run("alter subscription taken enable", database="shop")
+    # PARENT stands for a region that takes over by a switchover, and has had no failover.
+    for cluster in (PARENT, REWOUND):
+        await start_as(server, cluster)
+    assert server.run(STATE) == ATTACHED
 
 
 async def test_a_clone_neither_connects_nor_drops_slots(

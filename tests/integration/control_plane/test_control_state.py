@@ -304,12 +304,13 @@ def test_a_clone_inherits_until_it_served_and_after_a_backtrack_to_its_parents_s
     state.enter_volume(2000)
     for epoch in (4, 5):  # the first one is killed before it serves
         state.assign_writer(VolumeId("branch-2"), assignment(epoch, f"after {epoch}"))
-        assert wire.identity(state.current) == ClusterIdentity(id="branch-1", inherited=inherited)
+        assert wire.identity(state.current) == ClusterIdentity(id="branch-1@3", inherited=inherited)
 
 
-def test_a_backtrack_inherits_nothing(writing: ControlState) -> None:
-    enter(writing, 1)
+def test_a_backtrack_changes_the_clusters_id_and_inherits_nothing(writing: ControlState) -> None:
     assert wire.identity(writing.current) == ClusterIdentity(id=VOLUME)
+    enter(writing, 1)
+    assert wire.identity(writing.current) == ClusterIdentity(id=f"{VOLUME}@3")
 
 
 def test_an_aborted_volume_switch_changes_nothing(writing: ControlState) -> None:

@@ -91,7 +91,7 @@ def test_a_failover_names_the_better_choices():
     )
     warning = role_changes.risk(state, WEST)
     assert "up to 0/100" in warning
-    assert "switchover` would lose nothing" in warning
+    assert "switchover` would lose no commit" in warning
     assert "eu-west-1 has 44 bytes more" in warning
     state.members[1].durable_lsn = 0
     assert "not known to have any WAL" in role_changes.risk(state, WEST)

@@ -11,6 +11,7 @@ from dataclasses import replace
 import pytest
 
 from boreal.errors import BadUsage, MalformedRequest, NotNow
+from boreal.model.cluster_id import ClusterId
 from boreal.model.regions import region_number
 from boreal.quorum.terms import next_term, term_of, term_start
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, Member
@@ -187,6 +188,14 @@ def test_a_failover_names_an_lsn_only_if_the_volume_has_followed_the_primary(mod
     step = transitions.fail_over(east.membership, replace(model.facts(east), durable_lsn=256))
     assert step.membership.end_lsn == (256 if has_followed else 0)
     assert ("any commit made in us-west-2" in step.events[-1][1]) != has_followed
+
+
+def test_a_failover_changes_the_clusters_id_so_that_its_subscriptions_stop(model):
+    west = model.regions[WEST]
+    before = replace(west.membership, cluster_id="shop@5")
+    after = transitions.fail_over(before, model.facts(west)).membership
+    assert ClusterId.parse(after.cluster_id) == ClusterId(origin="shop", rewound_at=after.floor)
+    assert after.floor > 5
 
 
 def record_of(*regions):

@@ -27,6 +27,7 @@ import psycopg
 
 from boreal.engines.postgres.timelines import timelines_of
 from boreal.errors import BorealError, NotNow
+from boreal.names import INTEGRATION_SLOT_PREFIX
 from boreal.observability import logs
 from boreal.quorum import RecoveryPlan
 from boreal.types import WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn, parse_lsn, wal_file_name
@@ -94,6 +95,11 @@ class SlotSaver:
     def gc_horizon(self) -> Lsn | None:
         """The oldest LSN that a slot needs; None without slots."""
         return self._stored.gc_horizon
+
+    @property
+    def names(self) -> list[str]:
+        """The names of the stored slots, without those of zero-ETL integrations."""
+        return sorted(x for x in self._stored.states if not x.startswith(INTEGRATION_SLOT_PREFIX))
 
     # --- requests from the shim ---
 

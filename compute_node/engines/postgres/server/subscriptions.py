@@ -1,10 +1,14 @@
-"""Detaching a clone's inherited subscriptions from the publishers' replication slots.
+"""Disabling the subscriptions that a cluster has inherited, or that lack confirmed changes.
 
 A clone has its parent's `pg_subscription`. Its workers would consume the parent's slots, and DROP
 SUBSCRIPTION would drop them. So the catalogs record which cluster they belong to. A writer that
 finds another cluster there disables all subscriptions, clears their slot names and records its own
 cluster, in one transaction. After a crash, or a backtrack to before that commit, the next writer
 does it again; from that commit on, the subscriptions are the clone's own.
+
+After a backtrack or a region failover, a subscription would go on without the changes that the
+cluster gave up. The recorded id tells that too (`boreal.model.cluster_id`). Such subscriptions are
+disabled, but keep their slot names: the slots are their own, and DROP SUBSCRIPTION must drop them.
 
 Until then no worker starts: `hold` makes the launcher wait (`extension/subscriptions.c`).
 """
@@ -15,6 +19,7 @@ from pathlib import Path
 
 import psycopg
 
+from boreal.model.cluster_id import ClusterId
 from boreal.observability import logs
 from boreal.system.accounts import Account
 from compute_node.engines.postgres.server.admin_session import AdminSessions, Connection
@@ -34,6 +39,7 @@ _UNKNOWN_PARENT = "parent"
 
 # Not ALTER SUBSCRIPTION, which works only in the subscription's database: that may be closed.
 _DETACH = "update pg_subscription set subenabled = false, subslotname = null"
+_DISABLE = "update pg_subscription set subenabled = false where subenabled returning subname::text"
 _SLOTS = "select subslotname::text from pg_subscription where subslotname is not null"
 
 # Even without a slot name, DROP SUBSCRIPTION drops the tablesync slots of unfinished tables, whose
@@ -60,7 +66,7 @@ def hold(pgdata: Path, account: Account) -> None:
 
 
 async def release(server: AdminSessions, pgdata: Path, cluster: ClusterIdentity) -> None:
-    """Detach subscriptions that are another cluster's, then let the others start.
+    """Disable subscriptions that are another cluster's or have a gap, then let the others start.
 
     To be called by a writer whose commits are acknowledged, before it admits clients.
     """
@@ -69,7 +75,7 @@ async def release(server: AdminSessions, pgdata: Path, cluster: ClusterIdentity)
     except psycopg.errors.LockNotAvailable:
         # Clients must be admitted all the same: only they can end that transaction.
         _log.error(
-            "no subscription runs: a prepared transaction keeps the inherited ones from being "
+            "no subscription runs: a prepared transaction keeps one from being "
             "disabled. Commit it or roll it back (pg_prepared_xacts), then restart the writer"
         )
         return
@@ -86,12 +92,26 @@ async def _adopt_catalogs(server: AdminSessions, cluster: ClusterIdentity) -> No
         await record(session, _CLUSTER_ID, _UNKNOWN_PARENT if cluster.inherited else cluster.id)
         if not cluster.inherited:
             return
-    await _forget_unsynced_tables(server)
+    former, own = ClusterId.parse(found or _UNKNOWN_PARENT), ClusterId.parse(cluster.id)
+    is_inherited = former.origin != own.origin
+    if is_inherited:
+        await _forget_unsynced_tables(server)
+    elif own.rewound_at <= former.rewound_at:
+        return
     # Not in the shared session, where other tasks' statements would join the transaction.
     async with server.connect(session.info.dbname) as connection, connection.transaction():
         await connection.execute(LOCK_TIMEOUT)
-        await _detach(connection)
+        await (_detach if is_inherited else _disable)(connection)
         await record(connection, _CLUSTER_ID, cluster.id)
+
+
+async def _disable(connection: Connection) -> None:
+    if names := [name for (name,) in await (await connection.execute(_DISABLE)).fetchall()]:
+        _log.warning(
+            "disabling subscriptions; their publishers do not resend what a backtrack or a region "
+            "failover has undone",
+            subscriptions=names,
+        )
 
 
 async def _detach(connection: Connection) -> None:
