@@ -65,7 +65,9 @@ def test_a_pause_cuts_no_session_and_keeps_what_a_restart_keeps(
         [(lsn,)] = session.execute("select pg_current_wal_flush_lsn()::text")
         session.execute("drop table orders")
     await_pause(dev)
-    cluster.boreal("backtrack", "--cluster=dev", f"--to={lsn}")
+    to = f"--to={lsn}"
+    assert "again: changes" in cluster.boreal("backtrack", "--cluster=dev", to, check=False)
+    cluster.boreal("backtrack", "--cluster=dev", to, "--yes")
     assert dev.query("select id from orders order by id") == [(1,), (2,)]
 
 
