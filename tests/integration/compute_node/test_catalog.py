@@ -24,11 +24,11 @@ NOW = CatalogVersion()
 @pytest.mark.parametrize(
     ("comment", "migrated"),
     [
-        (None, 11),
-        ("a user's words", 11),
-        ("Boreal itself; catalogs 2 with module", 11),
-        ("Boreal itself; catalogs 5", 11),
-        ("Boreal itself; catalogs 9 with module", 11),
+        (None, 12),
+        ("a user's words", 12),
+        ("Boreal itself; catalogs 2 with module", 12),
+        ("Boreal itself; catalogs 5", 12),
+        ("Boreal itself; catalogs 9 with module", 12),
         ("Boreal itself; catalogs 99", 99),
     ],
 )
@@ -38,7 +38,7 @@ def test_versions_that_need_a_migration(comment, migrated):
     assert str(version.migrated()) == f"Boreal itself; catalogs {migrated} with module"
 
 
-@pytest.mark.parametrize("number", [11, 99])
+@pytest.mark.parametrize("number", [12, 99])
 def test_a_current_or_newer_version_is_left_alone(number):
     version = CatalogVersion.parse(f"Boreal itself; catalogs {number} with module")
     assert version == version.migrated()
@@ -124,3 +124,25 @@ async def test_extensions_that_an_upgrade_left_with_the_admin_role_are_handed_ba
         owners = dict(postgres.run("select extname, extowner::regrole::text from pg_extension"))
         assert owners == {"plpgsql": "boreal_admin", "citext": "boreal", "hstore": "rds_superuser"}
         master.execute("alter extension hstore update; drop extension hstore")
+
+
+async def test_dead_rows_that_an_upgrade_left_unfrozen_in_template0_are_removed():
+    damage = "select msg from unnest('{pg_proc,pg_depend}'::regclass[]) t, verify_heapam(t)"
+    with prepared_postgres() as postgres:
+        postgres.run("alter database template0 allow_connections true")
+        postgres.run(
+            "create extension amcheck schema pg_catalog",
+            "vacuum freeze",
+            "create function replaced() returns int return 1",
+            "drop function replaced",
+            "update pg_class set relfrozenxid = pg_current_xact_id()::xid"
+            " where relname in ('pg_proc', 'pg_depend')",
+            "comment on role boreal_admin is 'Boreal itself; catalogs 11 with module'",
+            database="template0",
+        )
+        assert postgres.run(damage, database="template0")
+        postgres.run("alter database template0 allow_connections false")
+        async with admin_sessions(postgres) as server:
+            await migrate(server)
+        postgres.run("create database later template template0")
+        assert postgres.run(damage, database="later") == []

@@ -17,6 +17,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Self, cast
 
+import psycopg
 from psycopg import sql
 
 from boreal.engines.majors import Major
@@ -36,8 +37,11 @@ IAM_USERS = "rds_iam"
 extension performs the grant.
 """
 
-_NUMBER = 11
+_NUMBER = 12
 """The version of Boreal's catalog objects. Increment it with each change to this module's SQL."""
+
+_MAY_HAVE_UNFROZEN_ROWS = range(9, 12)
+"""The catalog versions of volumes that a major upgrade by release 1.0 or 1.1 may have made."""
 
 _DATABASES_AT_ONCE = 4
 """The number of databases that are migrated concurrently.
@@ -271,8 +275,23 @@ async def migrate(server: AdminSessions) -> None:
     _log.info("migrating the catalogs", version=str(version))
     session = await server.session()
     await _run(session, role_sql())
+    if version.number in _MAY_HAVE_UNFROZEN_ROWS:
+        await _remove_unfrozen_rows(server)
     await in_every_database(server, database_sql())
     await _run(session, volume_sql(version.migrated()))
+
+
+async def _remove_unfrozen_rows(server: AdminSessions) -> None:
+    """Remove the rows of Aurora's functions whose xmin is below their catalog's relfrozenxid.
+
+    Releases 1.0 and 1.1 created them in template0 before pg_upgrade. They are dead, because the
+    first writer replaced the functions, but cannot be read once the commit log is truncated.
+    """
+    vacuum = "vacuum (skip_locked, index_cleanup off, truncate off) pg_proc, pg_depend"
+    try:
+        await in_every_database(server, [vacuum])
+    except psycopg.Error as error:  # the cluster must start all the same
+        _log.warning("could not vacuum pg_proc and pg_depend", why=str(error))
 
 
 async def in_every_database(server: AdminSessions, statements: Sequence[str]) -> None:
