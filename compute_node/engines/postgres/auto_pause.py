@@ -15,6 +15,7 @@ from boreal.rpc.generated.compute_pb2 import Activity
 from compute_node.config import ADMIN
 from compute_node.engines import Instance
 from compute_node.engines.postgres.server import prewarm, sequences
+from compute_node.engines.postgres.server.scheduled_jobs import has_active_jobs
 from compute_node.engines.postgres.server.server import Postgres
 
 _AUTHENTICATION_S: Final = 60.0
@@ -76,6 +77,8 @@ async def _query(postgres: Postgres) -> Activity:
     recent = _recent_children(postgres.pid)
     row = await (await session.execute(_QUERY, (ADMIN,))).fetchone()
     busy, sessions, listed = cast("tuple[str, int, list[int]]", row)
+    if not busy and await has_active_jobs(postgres):
+        busy = "a job of pg_cron is active"
     if not busy and recent - set(listed):
         busy = "a client is logging in"
     return Activity(busy=busy, client_sessions=sessions - postgres.sessions_opened)

@@ -5,6 +5,7 @@ None lets a user act as a superuser.
 Method: a cluster of the AWS API, on a build with Debian 13's packages.
 """
 
+import asyncio
 import itertools
 import subprocess
 from contextlib import closing
@@ -13,6 +14,8 @@ import psycopg
 import pytest
 from botocore.exceptions import ClientError
 
+from boreal.client.control import connect
+from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
 from tests.e2e.local import LocalCluster, local_cluster
 from tests.support import debian_extensions
 from tests.support.aws_account import Account
@@ -130,6 +133,20 @@ def test_across_a_failover_and_on_a_clone(fleet, rds, app):
     fleet.boreal("clone", "copy", "--from=app")
     check_each_does_its_job(LocalCluster(fleet.directory / "clusters" / "copy"))
     fleet.boreal("drop", "copy", "--yes")
+
+
+def test_only_an_active_job_prevents_a_pause(app):
+    async def busy():
+        async with connect(app.config) as control, control.open_channel(address) as channel:
+            stub = compute_pb2_grpc.ComputeStub(channel)
+            return (await stub.GetActivity(compute_pb2.GetActivityRequest())).busy
+
+    address = app.agent_address()
+    # For its first minute, pg_partman's worker cannot be told from a login.
+    idle = {"", "a client is logging in"}
+    for active, reasons in ((False, idle), (True, {"a job of pg_cron is active"})):
+        app.query(f"update cron.job set active = {active}", login(app))
+        until(lambda reasons=reasons: asyncio.run(busy()) in reasons, f"one of {reasons}")
 
 
 def test_blue_green_is_refused_while_jobs_would_run_on_both_sides(fleet, app):

@@ -28,6 +28,9 @@ CLIENTS = f"""
     AND NOT (user = '{GREEN}' AND command = 'Binlog Dump GTID')"""  # noqa: S608
 _IDLE_CLIENTS = f"""{CLIENTS} AND command = 'Sleep'
     AND id NOT IN (SELECT trx_mysql_thread_id FROM information_schema.innodb_trx)"""  # noqa: S608
+_ENABLED_EVENT = """
+    SELECT 1 FROM information_schema.events
+    WHERE status = 'ENABLED' AND @@event_scheduler = 'ON' LIMIT 1"""
 
 
 async def current_activity(mysqld: Mysqld) -> Activity:
@@ -37,11 +40,12 @@ async def current_activity(mysqld: Mysqld) -> Activity:
     """
     try:
         connected = await mysqld.session.execute(CLIENTS)
+        scheduled = not connected and await mysqld.session.execute(_ENABLED_EVENT)
         ((_, connections),) = await mysqld.session.execute("SHOW GLOBAL STATUS LIKE 'Connections'")
     except pymysql.Error as error:
         return Activity(busy=f"MySQL does not answer: {error}")
     return Activity(
-        busy="a client is connected" if connected else "",
+        busy="a client is connected" if connected else "an event is enabled" if scheduled else "",
         client_sessions=int(connections) - mysqld.own_connections,
     )
 

@@ -6,6 +6,7 @@ Method: `UserSettings` drives a real server, as an instance does.
 from __future__ import annotations
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pymysql
 import pytest
@@ -18,6 +19,7 @@ from boreal.model import name_case
 from boreal.model.capacity import CapacityRange
 from boreal.model.instance_size import Size, write_size
 from compute_node.engines.mysql.server import query_logs
+from compute_node.engines.mysql.server.clients import current_activity
 from compute_node.engines.mysql.server.user_settings import UserSettings
 from compute_node.server_logs import ROTATE_AT_BYTES
 from tests.support.prepared_mysql import run
@@ -56,6 +58,20 @@ def test_the_defaults_are_the_servers(server):
 def test_the_values_that_groups_accept_are_in_force(server):
     names = (name.replace("-", "_") for name in FIXED_IN_MYSQL)
     assert [*map(str, shown(server, *names))] == [*FIXED_IN_MYSQL.values()]
+
+
+async def test_an_event_prevents_a_pause_only_while_it_would_run(server, settings):
+    mysqld = SimpleNamespace(session=server.session, own_connections=0)
+    with server.admin() as admin:
+        run(admin, "create database jobs", "create event jobs.e on schedule every 1 day do do 1")
+        for scheduler, status, busy in (
+            ("off", "enable", ""),
+            ("on", "enable", "an event is enabled"),
+            ("on", "disable", ""),
+        ):
+            run(admin, f"set global event_scheduler = {scheduler}", f"alter event jobs.e {status}")
+            assert (await current_activity(mysqld)).busy == busy
+        run(admin, "drop database jobs")
 
 
 async def test_the_authentication_policy_decides_for_new_accounts(server, settings):
