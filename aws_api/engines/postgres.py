@@ -48,7 +48,7 @@ _OF_THE_EXTENSION: Final = {
 _PER_INSTANCE: Final = (
     *("cluster_name", "listen_addresses", "port", "unix_socket_directories", "ssl"),
     *("primary_conninfo", "recovery_end_command", "synchronous_standby_names"),
-    *("wal_keep_size", "max_slot_wal_keep_size", "superuser_reserved_connections"),
+    *("wal_keep_size", "superuser_reserved_connections"),
     *("shared_buffers", "wal_buffers", "max_stack_depth", "client_encoding"),
     *("commit_timestamp_buffers", "subtransaction_buffers", "transaction_buffers"),
     *("io_max_concurrency", "transaction_read_only"),

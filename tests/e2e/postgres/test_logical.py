@@ -22,7 +22,6 @@ import pytest
 from boreal.local.cluster import directory_of
 from compute_node.config import ADMIN
 from compute_node.engines.postgres.names import DATABASE
-from compute_node.engines.postgres.server.slots import KEPT_FOR_SLOTS_MIB
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.clones import clone
 from tests.e2e.local import LocalCluster
@@ -353,11 +352,27 @@ def inserted(cluster: LocalCluster, slot: str) -> list[tuple[bytes, ...]]:
 @pytest.mark.long  # in short: tests/integration/compute_node/test_shim_slots.py
 def test_a_physical_slot_holds_a_bounded_amount_of_wal(cluster: LocalCluster) -> None:
     cluster.query("select pg_create_physical_replication_slot('idle', true)")
-    begin_segments(cluster, KEPT_FOR_SLOTS_MIB // 16 + 2)
+    cluster.boreal("settings", "max_slot_wal_keep_size=64MB")
+    begin_segments(cluster, 6)
     status = "select wal_status from pg_replication_slots where slot_name = 'idle'"
     until(lambda: cluster.query(status) == [("lost",)], "the slot to be lost")
+    cluster.boreal("settings", "--reset=max_slot_wal_keep_size")
     cluster.query("select pg_drop_replication_slot('idle')")
     cluster.query("insert into ledger values ('physical', 1)")
+
+
+@pytest.mark.long  # in short: tests/integration/compute_node/test_shim_slots.py
+def test_a_slot_far_behind_loses_nothing_in_a_failover(cluster: LocalCluster) -> None:
+    cluster.query("select pg_create_logical_replication_slot('far', 'pgoutput')")
+    cluster.query("insert into ledger values ('far', 1)")
+    begin_segments(cluster, 2048 // 16 + 12)
+    cluster.take_bundle()
+    ((end,),) = cluster.query("select pg_current_wal_flush_lsn()::text")
+    replayed = f"select pg_last_wal_replay_lsn() >= '{end}'"
+    until(lambda: cluster.query(replayed, cluster.reader_dsn) == [(True,)], "the reader's replay")
+    cluster.boreal("failover")
+    assert inserted(cluster, "far") == [(b"far", b"1")]
+    cluster.query("select pg_drop_replication_slot('far')")
 
 
 def begin_segments(cluster: LocalCluster, count: int) -> None:

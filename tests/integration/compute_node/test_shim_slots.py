@@ -7,18 +7,17 @@ shim, and a `pg_recvlogical` that reports its position only on request.
 
 from __future__ import annotations
 
-import asyncio
 import shutil
 import subprocess
 from collections.abc import Iterator
+from contextlib import nullcontext
+from functools import partial
 from types import SimpleNamespace
 
 import psycopg
 import pytest
 
-from boreal.concurrency.tasks import TaskGroup
 from boreal.types import WAL_SEGMENT_BYTES, parse_lsn
-from compute_node.engines.postgres.bundles import slot_persistence
 from compute_node.engines.postgres.bundles.slot_persistence import SlotSaver, slots_behind
 from compute_node.engines.postgres.server import slots
 from tests.support.handed_over import shim_library
@@ -89,31 +88,52 @@ async def test_slots_of_every_kind_stop_holding_wal(server: StockPostgres) -> No
     assert not (server.data / "pg_wal" / "000000010000000000000001").exists()
 
 
-async def test_the_writer_invalidates_only_slots_beyond_the_limit(
-    server: StockPostgres, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The slot `s` needs segment 1, and `recent` needs segment 2, the oldest that is kept."""
-    monkeypatch.setattr(slot_persistence, "_POLL_S", 0.01)
-    server.run("select pg_switch_wal()", "insert into t values (1)", "checkpoint")
-    server.run("select pg_create_physical_replication_slot('recent', true)")
-    durable = (slots.KEPT_FOR_SLOTS_MIB << 20) + 3 * WAL_SEGMENT_BYTES - 1
-    lost = "select slot_name::text from pg_replication_slots where wal_status = 'lost'"
+async def limit_retained_wal(server: StockPostgres, limit: str, durable: int) -> None:
+    """Have a writer with this max_slot_wal_keep_size and VDL check its slots once."""
     with server.connect() as user:
-        dsn = user.info.dsn
-    async with await psycopg.AsyncConnection.connect(dsn, autocommit=True) as connection:
+        connect = partial(psycopg.AsyncConnection.connect, user.info.dsn, autocommit=True)
+    async with await connect() as connection:
 
         async def session():
             return connection
 
         async def load_shim(*settings):
             load(server, *settings)
-            saving.cancel()
 
-        context = SimpleNamespace(postgres=SimpleNamespace(session=session, load_shim=load_shim))
-        saver = SlotSaver(context, None, slots.Slots(), durable=lambda: durable, pgmrpl=lambda: 0)
-        async with asyncio.timeout(TIMEOUT_S), TaskGroup() as tasks:
-            saving = tasks.create_task(saver.run())
-    assert server.run(lost) == [("s",)]
+        postgres = SimpleNamespace(
+            session=session,
+            connect=lambda: nullcontext(connection),
+            load_shim=load_shim,
+            slot_wal_limit=limit,
+        )
+        context, stored = SimpleNamespace(postgres=postgres), slots.read(server.data)
+        saver = SlotSaver(context, None, stored, durable=lambda: durable, pgmrpl=lambda: 0)
+        await saver.limit_retained_wal()
+
+
+async def test_the_writer_invalidates_only_slots_beyond_the_users_limit(
+    server: StockPostgres,
+) -> None:
+    """The slot `s` needs segment 1, and `recent` needs segment 2, the oldest that is kept."""
+    server.run("select pg_switch_wal()", "insert into t values (1)", "checkpoint")
+    server.run("select pg_create_physical_replication_slot('recent', true)")
+    durable = 4 * 1024**3 + 3 * WAL_SEGMENT_BYTES - 1
+    lost = "select slot_name::text from pg_replication_slots where wal_status = 'lost'"
+    for limit, expected in (("-1", []), ("5000", []), ("4GB", [("s",)])):
+        await limit_retained_wal(server, limit, durable)
+        assert server.run(lost) == expected
+
+
+async def test_without_a_limit_only_an_integrations_slot_is_given_up(server: StockPostgres) -> None:
+    integration, users = "zero_etl_0123abcd_0123456789abcdef", "zero_etl_orders"
+    for name in (integration, users):
+        server.run(f"select pg_create_logical_replication_slot('{name}', 'pgoutput')")
+    usable = (
+        "select slot_name::text from pg_replication_slots where wal_status <> 'lost' order by 1"
+    )
+    for durable, expected in ((1024**3, ["s", integration, users]), (1024**4, ["s", users])):
+        await limit_retained_wal(server, "-1", durable)
+        assert [name for (name,) in server.run(usable)] == expected
 
 
 def test_subscribers_confirm_all_changes_before_they_are_disconnected(

@@ -13,15 +13,16 @@ pg_replication_slots. After a kill it is up to `_POLL_S` old (in stock PostgreSQ
 last checkpoint), so `pg_recvlogical` may get changes twice. A subscriber tracks its own position
 and does not.
 
-A slot is invalidated when it retains more than `KEPT_FOR_SLOTS_MIB` of WAL. This includes physical
-and temporary slots: they are not stored, but they retain WAL in the writer's pg_wal.
+A slot is invalidated only when it retains more WAL than max_slot_wal_keep_size, if that is set.
+This includes physical and temporary slots: they are not stored, but they retain WAL in pg_wal.
 """
 
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Callable
-from typing import NoReturn
+from typing import NoReturn, cast
 
 import psycopg
 
@@ -35,7 +36,7 @@ from compute_node.engines.postgres.context import InstanceContext
 from compute_node.engines.postgres.names import SLOT
 from compute_node.engines.postgres.server import slots
 from compute_node.engines.postgres.server.server import Connection
-from compute_node.engines.postgres.server.slots import KEPT_FOR_SLOTS_MIB, Slot, Slots
+from compute_node.engines.postgres.server.slots import Slot, Slots
 
 LOADED_REVISION = 1
 """The revision number under which a new writer stores the replication slots that it has restored.
@@ -46,6 +47,15 @@ _SAVE_WITHIN_S = 10.0
 """The timeout for saving the slots. A checkpoint may wait for the save, and a bundle for that."""
 _POLL_S = 5.0
 _INVALIDATED_WITHIN_S = 30.0
+_KEPT_FOR_INTEGRATIONS_BYTES = 2 * 1024**3
+"""The lag above which the unused slot of a zero-ETL integration is dropped, so that an absent
+warehouse does not fill the disks. The integration then copies its data again.
+"""
+_OF_INTEGRATION = re.compile(INTEGRATION_SLOT_PREFIX + "[0-9a-f]{0,8}_[0-9a-f]{16}")
+"""The names that the warehouse gives to slots. A user's may have the same prefix."""
+_DROP_UNUSED = """
+    select pg_drop_replication_slot(slot_name) from pg_replication_slots
+    where slot_name = %s and not active"""
 _CONFIRMED = """
     select slot_name::text, confirmed_flush_lsn::text from pg_replication_slots
     where slot_type = 'logical' and not temporary and confirmed_flush_lsn is not null"""
@@ -99,7 +109,7 @@ class SlotSaver:
     @property
     def names(self) -> list[str]:
         """The names of the stored slots, without those of zero-ETL integrations."""
-        return sorted(x for x in self._stored.states if not x.startswith(INTEGRATION_SLOT_PREFIX))
+        return sorted(x for x in self._stored.states if not _OF_INTEGRATION.fullmatch(x))
 
     # --- requests from the shim ---
 
@@ -130,30 +140,45 @@ class SlotSaver:
     # --- periodic work ---
 
     async def run(self) -> NoReturn:
-        """Save confirmed LSNs and invalidate lagging slots, until cancelled."""
+        """Save confirmed LSNs and limit the WAL that slots retain, until cancelled."""
         while True:
             await asyncio.sleep(_POLL_S)
             await self.save_confirmed()
-            await self._invalidate_lagging()
+            await self.limit_retained_wal()
 
-    async def _invalidate_lagging(self) -> None:
-        oldest = max(0, self._durable() - KEPT_FOR_SLOTS_MIB * 1024 * 1024) // WAL_SEGMENT_BYTES
-        if not oldest:
-            return
+    async def limit_retained_wal(self) -> None:
+        """Give up the slots that lag by more than their limit. Never raises."""
         try:
             async with asyncio.timeout(_INVALIDATED_WITHIN_S):
-                late = await slots_behind(await self._context.postgres.session(), oldest)
-                if not late:
-                    return
-                _log.warning(
-                    "replication slots are lost: their clients are too far behind",
-                    slots=late,
-                    durable=format_lsn(self._durable()),
-                    kept_mib=KEPT_FOR_SLOTS_MIB,
-                )
-                await self._context.postgres.load_shim(f"boreal.oldest_segment = '{oldest}'")
+                await self._drop_absent_integrations()
+                await self._invalidate_lagging()
         except (TimeoutError, psycopg.Error) as error:
             _log.warning("could not invalidate lagging slots; will retry", why=str(error))
+
+    async def _drop_absent_integrations(self) -> None:
+        oldest = self._durable() - _KEPT_FOR_INTEGRATIONS_BYTES
+        for name, state in self._stored.states.items():
+            if _OF_INTEGRATION.fullmatch(name) and 0 < Slot.parse(state).restart < oldest:
+                async with self._context.postgres.connect() as session:
+                    if await (await session.execute(_DROP_UNUSED, (name,))).fetchall():
+                        _log.warning("an integration is too far behind, and starts over", slot=name)
+
+    async def _invalidate_lagging(self) -> None:
+        limit = self._context.postgres.slot_wal_limit.strip()
+        if limit.startswith("-"):
+            return
+        session = await self._context.postgres.session()
+        size = limit if limit.endswith("B") else f"{limit}MB"  # the setting's default unit
+        ((kept,),) = await (await session.execute("select pg_size_bytes(%s)", (size,))).fetchall()
+        oldest = max(0, self._durable() - cast("int", kept)) // WAL_SEGMENT_BYTES
+        if late := await slots_behind(session, oldest):
+            _log.warning(
+                "replication slots are lost: their clients are too far behind",
+                slots=late,
+                durable=format_lsn(self._durable()),
+                max_slot_wal_keep_size=limit,
+            )
+            await self._context.postgres.load_shim(f"boreal.oldest_segment = '{oldest}'")
 
     async def save_confirmed(self) -> None:
         """Save the replication slots in the volume, with their current confirmed_flush_lsn.

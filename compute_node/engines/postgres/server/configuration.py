@@ -36,7 +36,6 @@ from compute_node.engines.postgres.server import control_file, imported, prewarm
 from compute_node.engines.postgres.server.admin_session import RESERVED
 from compute_node.engines.postgres.server.catalog import IAM_USERS
 from compute_node.engines.postgres.server.sizing import provisioned_buffers_mib
-from compute_node.engines.postgres.server.slots import KEPT_FOR_SLOTS_MIB
 from compute_node.engines.postgres.server.unlogged import PLACE_COMMAND
 from compute_node.removal import remove_tree
 
@@ -99,8 +98,7 @@ def settings_of(config: ComputeConfig, binaries: PostgresBinaries) -> dict[str, 
         "unix_socket_directories": ", ".join(str(path) for path in _socket_dirs(config)),
         # PostgreSQL refuses to decode a segment that it once removed, even if the file is restored.
         # So a reader's leaves that to the agent (`local_wal.py`).
-        "wal_keep_size": f"{KEPT_FOR_SLOTS_MIB}MB",
-        "max_slot_wal_keep_size": f"{KEPT_FOR_SLOTS_MIB}MB",
+        "wal_keep_size": "1000TB",
         "shared_buffers": f"{provisioned_buffers_mib(config)}MB",
         # The agent is the only synchronous standby, so PostgreSQL's SyncRep queue holds commits
         # until their WAL is on a write quorum.

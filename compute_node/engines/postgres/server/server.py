@@ -94,6 +94,11 @@ class Postgres:
         """The wal_level that the server would have after a restart."""
         return defaults.wal_level(dict(self._config.settings), like_aurora=self._config.like_aurora)
 
+    @property
+    def slot_wal_limit(self) -> str:
+        """The users' max_slot_wal_keep_size, as they wrote it. The writer's agent enforces it."""
+        return dict(self._config.settings).get("max_slot_wal_keep_size", "-1")
+
     def start(self) -> None:
         """Start the postmaster. It reads pages through the shim from its first instruction."""
         ours = shim.environment(

@@ -24,12 +24,6 @@ from boreal.engines.majors import MAJORS
 from boreal.errors import CorruptData
 from boreal.types import Lsn
 
-KEPT_FOR_SLOTS_MIB = 2048
-"""The lag above which a replication slot is invalidated.
-
-A lagging slot retains WAL on the six nodes and the writer, and dead catalog rows.
-"""
-
 DIRECTORY = "pg_replslot"
 _SNAPSHOTS, _MAPPINGS = "pg_logical/snapshots", "pg_logical/mappings"
 _STORED_WITHIN_S = 30.0
