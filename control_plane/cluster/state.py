@@ -326,7 +326,7 @@ class ControlState(Store):
                 branches.end_volume_switch(db)
             else:
                 branches.advance(db, SwitchStage.ARRIVING)
-                if switch.point and not switch.adopts:
+                if switch.point and self._current.is_backtrack(switch):
                     self._record_backtrack(db, switch.point.lineage.last.epoch)
             events.append(db, recorded)
 
