@@ -44,8 +44,7 @@ class Deadline:
             task.add_done_callback(self._forget)
         elif not done:
             await _stop(session, task)
-        # Even if the job then succeeded: a cancelled commit returns before it is durable.
-        if not done:
+        if not done:  # even if the job then succeeded, as MySQL's SLEEP() does when it is killed
             members = {"dbConnectionId": process_id}
             raise AwsError("StatementTimeoutException", "Request timed out", members=members)
         return task.result()

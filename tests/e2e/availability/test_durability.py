@@ -115,6 +115,9 @@ def test_commits_wait_for_a_quorum_and_reads_go_on(cluster: LocalCluster) -> Non
         for node in ("sn-4", "sn-5", "sn-6"):
             LocalProcesses(cluster.directory).pause(node)
         commit = threads.submit(writer.execute, "insert into ledger values ('waiting', 1)")
+        waiting = "select from pg_stat_activity where wait_event = 'SyncRep' and query ~ '^insert'"
+        until(lambda: reader.execute(waiting).rowcount, "the commit to wait")
+        writer.cancel_safe()
         with pytest.raises(TimeoutError):
             commit.result(timeout=2)
         assert reader.execute("select count(*) from ledger").fetchone() == before

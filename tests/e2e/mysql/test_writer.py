@@ -58,6 +58,31 @@ def test_a_start_without_local_files_has_all_that_was_acknowledged(cluster):
     cluster.boreal("verify")
 
 
+def test_a_killed_commit_waits_for_the_quorum(cluster):
+    cluster.run("create table killed (id int key)", "insert killed values (0)")
+    processes = LocalProcesses(cluster.directory)
+    waiting = "select count(*) from information_schema.processlist where info like 'insert killed%'"
+    with ThreadPoolExecutor(1) as threads, cluster.connect() as session, cluster.connect() as other:
+        assert len(rows(other, "table killed")) == 1
+        try:
+            for node in NODES[:3]:
+                processes.pause(node)
+            commit = threads.submit(rows, session, "insert killed values (1)")
+            committing = f"{waiting} and state = 'waiting for handler commit'"
+            until(lambda: rows(other, committing)[0][0], "the commit to wait")
+            rows(other, f"kill query {session.thread_id()}")
+            with pytest.raises(TimeoutError):
+                commit.result(timeout=0.5)
+            rows(other, f"kill {session.thread_id()}")
+            assert isinstance(commit.exception(TIMEOUT_S), pymysql.OperationalError)
+            assert rows(other, committing)[0][0]
+            assert len(rows(other, "table killed")) == 1
+        finally:
+            for node in NODES[:3]:
+                processes.resume(node)
+        until(lambda: len(rows(other, "table killed")) == 2, "the commit to end")
+
+
 @pytest.mark.long
 @pytest.mark.expects("restart", "failover")
 def test_down_does_not_wait_for_a_write_quorum_that_is_lost(cluster):

@@ -101,7 +101,7 @@ def counters(cluster: LocalCluster) -> tuple[int, int, int, int]:
 
 def add_one(cluster: LocalCluster) -> None:
     with cluster.connect() as connection:
-        connection.execute("set synchronous_commit = local")
+        connection.execute("set synchronous_commit = off")
         connection.execute(_LOCK_TWICE.format(rows=_ROWS))
     cluster.take_bundle()  # returns once all those commits are durable
 

@@ -73,7 +73,7 @@ def server() -> Iterator[StockPostgres]:
         settings = {
             "shared_preload_libraries": str(extension.install(Path(directory))),
             "synchronous_standby_names": "boreal",
-            "synchronous_commit": "local",
+            "synchronous_commit": "off",
         }
         with stock_postgres(settings) as running:
             running.run("create table t (i int)")

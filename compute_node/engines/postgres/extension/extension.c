@@ -49,6 +49,7 @@
  *	disk_full.c			refuses writes while the storage nodes' disks are full
  *	reader_only.c		sessions that stay read-only after a promotion
  *	refusals.c			counts the clients' writes that are refused as read-only
+ *	commit_wait.c		no cancel or termination ends a commit's wait for the quorum
  *	remote_apply.c		tells the agent of commits that wait for the readers
  *	group_commit.c		the walsender sends concurrent commits to the agent in groups
  *	exported_log.c		the server's log in Aurora's format, for log exports
@@ -94,6 +95,7 @@ _PG_init(void)
 	DefineCustomStringVariable("rds.extensions", "Lists the available extensions.",
 							   "AWS drivers detect Aurora by aurora_stat_utils in it.", &extensions,
 							   "aurora_stat_utils", PGC_POSTMASTER, 0, NULL, NULL, NULL);
+	init_commit_wait(); /* first: its callback and hook run last, after all cancelable waits */
 	init_like_aurora();
 	init_exported_log();
 	init_iam_auth(); /* first: an unauthenticated client learns nothing else */

@@ -85,6 +85,7 @@ extern void init_connection_limit(void);
 extern void init_disk_full(void);
 extern void init_reader_only(void);
 extern void init_refusals(void);
+extern void init_commit_wait(void);
 extern void init_remote_apply(void);
 extern void init_group_commit(void);
 extern void init_index_prefetch(void);

@@ -1,0 +1,164 @@
+"""Goal: no cancel, termination or setting lets a commit succeed or show before it is durable.
+
+Method: PostgreSQL with Boreal's extension. The test is the agent, which acknowledges WAL only
+within `quorum`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, closing
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import psycopg
+import pytest
+
+from boreal.types import Lsn, Timeline
+from compute_node.engines.postgres import extension
+from compute_node.engines.postgres.server.replication_client import WalStream
+from tests.support.compute_node.identify_system import identify_system
+from tests.support.stock_postgres import StockPostgres, stock_postgres
+from tests.support.waiting import TIMEOUT_S, until_async
+
+_INSERT = "insert into t values (1)"
+_PREPARE = f"begin; {_INSERT}; prepare transaction 'p'"
+_CANCEL_AT_COMMIT = """
+    create temp table late (i int);
+    create function pg_temp.cancel() returns trigger language plpgsql as
+        'begin return case when not pg_cancel_backend(pg_backend_pid()) then new end; end';
+    create constraint trigger cancel after insert on late initially deferred
+        for each row execute function pg_temp.cancel();
+    insert into late values (1)"""
+"""A cancel request that arrives after the transaction's last check for interrupts."""
+_COMMITS = {
+    "autocommit": (None, _INSERT, 1),
+    "commit": (f"begin; {_INSERT}", "commit", 1),
+    "cancel-pending": (f"begin; {_INSERT}; {_CANCEL_AT_COMMIT}", "commit", 1),
+    "local": ("set synchronous_commit = local", _INSERT, 1),
+    "prepare": ("set synchronous_commit = off", _PREPARE, 0),
+    "commit-prepared": (_PREPARE, "commit prepared 'p'", 1),
+    "rollback-prepared": (_PREPARE, "rollback prepared 'p'", 0),
+}
+"""What a session has done before, the statement that waits, and the rows that it leaves."""
+
+
+@pytest.fixture(scope="module")
+def running() -> Iterator[StockPostgres]:
+    with TemporaryDirectory(prefix="boreal-extension-") as directory:
+        Path(directory).chmod(0o755)
+        settings = {
+            "shared_preload_libraries": str(extension.install(Path(directory))),
+            "synchronous_standby_names": "boreal",
+            "max_prepared_transactions": "1",
+            "log_min_duration_statement": "0",  # logging checks for interrupts after a commit
+        }
+        with stock_postgres(settings) as server:
+            server.run("set synchronous_commit = off", "create table t (i int)")
+            server.run("checkpoint")  # commits wait once the checkpointer has read the settings
+            yield server
+
+
+@pytest.fixture
+async def server(running: StockPostgres) -> AsyncIterator[StockPostgres]:
+    yield running
+    with running.connect() as session:
+        session.execute("set synchronous_commit = off; delete from t")
+        if session.execute("select from pg_prepared_xacts").rowcount:
+            async with quorum(running):
+                await execute(session, "rollback prepared 'p'")
+
+
+@asynccontextmanager
+async def quorum(server: StockPostgres) -> AsyncIterator[None]:
+    stream = await WalStream.connect(socket_dir=server.socket_directory, port=5432, user="postgres")
+    await stream.ensure_slot("boreal")
+    start = (await identify_system(stream)).flushed
+
+    def acknowledge(at: Lsn, data: bytes = b"") -> None:
+        stream.send_status(Lsn(at + len(data)), Lsn(at + len(data)))
+
+    acknowledge(start)
+    streaming = asyncio.create_task(
+        stream.stream(slot="boreal", start=start, timeline=Timeline(1), on_wal=acknowledge)
+    )
+    try:
+        await until_async(lambda: value(server, "select count(*) from pg_stat_replication") == 1)
+        yield
+    finally:
+        streaming.cancel()
+        await asyncio.gather(streaming, return_exceptions=True)
+        await stream.close()
+        await until_async(lambda: value(server, "select count(*) from pg_stat_replication") == 0)
+
+
+def execute(session: psycopg.Connection, statement: str) -> asyncio.Task:
+    running = asyncio.to_thread(session.execute, statement)
+    return asyncio.create_task(asyncio.wait_for(running, TIMEOUT_S))
+
+
+def value(server: StockPostgres, query: str):
+    with server.connect() as session:
+        return session.execute(query).fetchone()[0]
+
+
+async def interrupted(
+    server: StockPostgres, session: psycopg.Connection, statement: str, function: str
+) -> BaseException | None:
+    """Interrupt a statement's wait with a function, let the quorum return, and return its error."""
+    waits = "select count(*) from pg_stat_activity where wait_event = 'SyncRep'"
+    pid, notices = session.info.backend_pid, []
+    session.add_notice_handler(lambda notice: notices.append(notice.message_primary))
+    commit = execute(session, statement)
+    try:
+        await until_async(lambda: commit.done() or value(server, waits) == 1)
+        assert value(server, f"select {function}({pid})")
+        assert value(server, "select count(*) from t") == 0
+        assert value(server, waits) == 1
+    finally:
+        async with quorum(server):
+            await asyncio.wait({commit})
+    assert not [each for each in notices if "synchronous replication" in each]
+    return commit.exception()
+
+
+@pytest.mark.parametrize("function", ["pg_cancel_backend", "pg_terminate_backend"])
+@pytest.mark.parametrize("kind", _COMMITS)
+async def test_an_interrupted_commit_waits_for_the_quorum(server, kind, function):
+    before, statement, rows = _COMMITS[kind]
+    with closing(server.connect()) as session:
+        if before:
+            async with quorum(server):
+                await execute(session, before)
+        level = session.execute("show synchronous_commit").fetchone()
+        error = await interrupted(server, session, statement, function)
+        assert value(server, "select count(*) from t") == rows
+        if function == "pg_cancel_backend":
+            assert error is None
+            assert session.execute("show synchronous_commit").fetchone() == level
+        else:
+            with pytest.raises(psycopg.OperationalError):
+                session.execute("select")
+
+
+async def test_a_cancel_ends_a_procedure_after_its_commit(server):
+    with closing(server.connect()) as session:
+        procedure = f"do $$ begin loop {_INSERT}; commit; end loop; end $$"
+        error = await interrupted(server, session, procedure, "pg_cancel_backend")
+    assert isinstance(error, psycopg.errors.QueryCanceled)
+    assert value(server, "select count(*) from t") == 1
+
+
+async def test_a_session_can_be_cancelled_after_a_commit_and_after_a_failed_one(server):
+    with closing(server.connect()) as session:
+        async with quorum(server):
+            await execute(session, _INSERT)
+        session.execute("set statement_timeout = '100ms'")
+        with pytest.raises(psycopg.errors.QueryCanceled):
+            await execute(session, "select pg_sleep(600)")
+        session.execute("reset statement_timeout")
+        with pytest.raises(psycopg.errors.UndefinedObject):
+            session.execute("commit prepared 'unknown'")
+        with pytest.raises(psycopg.errors.QueryCanceled):
+            await execute(session, "select pg_cancel_backend(pg_backend_pid()), pg_sleep(600)")
