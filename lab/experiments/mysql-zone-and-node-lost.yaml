@@ -6,7 +6,7 @@ cluster: {engine: mysql}
 duration: 12s
 
 workloads:
-  ledger: {clients: 4, rate: 100}
+  ledger: {clients: 4, rate: 100, options: {cancel-commits: true}}
   bank: {clients: 2, rate: 50}
 
 faults:

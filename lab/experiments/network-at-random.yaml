@@ -9,6 +9,7 @@ workloads:
   ledger:
     clients: 3
     rate: 60
+    options: {cancel-commits: true}
   append:
     clients: 3
     rate: 60

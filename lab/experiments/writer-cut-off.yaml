@@ -10,6 +10,7 @@ workloads:
   ledger:
     clients: 4
     rate: 100
+    options: {cancel-commits: true}
 
 faults:
   - at: 8s

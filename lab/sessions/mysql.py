@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 import ssl
+from contextlib import closing
 from functools import cache
 from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
@@ -74,6 +75,7 @@ class MysqlSession(Session):
     ENGINE = MYSQL
 
     def __init__(self, dsn: str, timeout_s: float) -> None:
+        self._dsn = dsn
         url, timeout_s = urlsplit(dsn), min(timeout_s, CONNECT_TIMEOUT_S)
         try:
             self._connection = _Connection(
@@ -114,6 +116,13 @@ class MysqlSession(Session):
     def begin(self, isolation: str) -> None:
         """Start a read-write transaction at this isolation level."""
         self.run(f"set transaction isolation level {isolation}; start transaction read write")
+
+    def cancel(self) -> None:
+        """Send KILL QUERY from a second session, unless that reaches another instance."""
+        with closing(MysqlSession(self._dsn, max(self.left_s, _MIN_WAIT_S))) as other:
+            other.deadline_s = self.deadline_s
+            if other.instance() == self.last_instance:
+                other.run("kill query %s", self._connection.thread_id())
 
     def close(self) -> None:
         """Disconnect without waiting for the server."""

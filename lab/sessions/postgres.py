@@ -92,6 +92,13 @@ class PostgresSession(Session):
         """Start a read-write transaction at this isolation level."""
         self.run(f"begin isolation level {isolation} read write")
 
+    def cancel(self) -> None:
+        """Send a cancel request, as a driver's query timeout does."""
+        try:
+            self._connection.cancel_safe(timeout=max(self.left_s, _POLL_S))
+        except psycopg.Error as error:
+            raise _converted(error) from error
+
     def close(self) -> None:
         """Disconnect without waiting for the server."""
         self._connection.close()

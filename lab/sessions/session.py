@@ -75,6 +75,10 @@ class Session(ABC):
         """Commit the transaction."""
         self.run("commit")
 
+    @abstractmethod
+    def cancel(self) -> None:
+        """Ask the server to cancel the running statement. Another thread may call this."""
+
     def rollback(self) -> None:
         """Roll the transaction back."""
         self.run("rollback")

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from itertools import groupby
 from operator import itemgetter
 from random import Random
@@ -10,10 +12,13 @@ from types import MappingProxyType
 from weakref import WeakSet
 
 from lab.history import WATCH
-from lab.sessions import Session
+from lab.sessions import Session, SqlError
 from lab.workloads.workload import Step, Workload
 
 WATCH_OPTION = "watch-instances"
+CANCEL_OPTION = "cancel-commits"
+_CANCEL_AFTER_S = 0.1
+"""Shorter than the writer's lease, after whose end a cancel request is held back."""
 _READS = 0.25
 _NEWEST = "select coalesce(max(number), 0) from {} where client = %s"
 
@@ -26,7 +31,7 @@ class Ledger(Workload):
     commit.
     """
 
-    OPTIONS = MappingProxyType({WATCH_OPTION: False})
+    OPTIONS = MappingProxyType({WATCH_OPTION: False, CANCEL_OPTION: False})
 
     def __init__(self, *, name: str, options: Mapping[str, object], seed: int) -> None:
         super().__init__(name=name, options=options, seed=seed)
@@ -75,6 +80,24 @@ class Ledger(Workload):
                     session.last_timeline, session.last_instance = timeline, session.instance()
                 return "insert", client, number, timeline, lsn
         return step
+
+    def _commit(self, session: Session) -> None:
+        """Commit. With `cancel-commits`, cancel a slow commit, and still take its answer."""
+        if not self.options[CANCEL_OPTION]:
+            session.commit()
+            return
+
+        def cancel() -> None:
+            with suppress(SqlError):  # the server is away, which the commit reports
+                session.cancel()
+
+        timer = threading.Timer(_CANCEL_AFTER_S, cancel)
+        timer.start()
+        try:
+            session.commit()
+        finally:
+            timer.cancel()
+            timer.join()  # or the request could hit the next transaction
 
     def _state(self, session: Session) -> Sequence[Step]:
         rows = self._run(session, "select client, number from {} order by client, number")

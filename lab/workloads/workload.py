@@ -93,7 +93,7 @@ class Workload(ABC):
             for at, step in enumerate(steps):
                 steps[at] = self._do(session, step)
             committing = True
-            session.commit()
+            self._commit(session)
         except SqlError as error:
             outcome = Outcome.UNKNOWN if committing and not error.refused else Outcome.FAILED
             raise TransactionError(outcome, tuple(steps), error) from error
@@ -134,6 +134,9 @@ class Workload(ABC):
         """Read the workload's data and return it as steps, in one statement if clients may be
         running.
         """
+
+    def _commit(self, session: Session) -> None:
+        session.commit()
 
     def _run(self, session: Session, statement: LiteralString, *values: object) -> list[Any]:
         """Execute a statement, with the table's name for {}, and return its rows."""
