@@ -30,6 +30,7 @@ from lab.checkers.application_evidence import Symptoms
 from lab.checkers.lost_processes import LASTING_S, is_complete
 from lab.process_group import SHELL, ProcessGroup, describe_exit, tail
 from lab.process_watch import ProcessWatch
+from lab.redaction import Redactor
 from lab.sessions import retrying
 from lab.workloads.command import ID_VARIABLE, Command
 
@@ -58,8 +59,11 @@ class Application:
     uses_python_wrapper = False
     """Whether the application seems to use AWS's driver for Python. `await_ready` sets this."""
 
-    def __init__(self, group: ProcessGroup, output: IO[bytes], metrics_port: int) -> None:
+    def __init__(
+        self, group: ProcessGroup, output: IO[bytes], metrics_port: int, redactor: Redactor
+    ) -> None:
         self._group, self._output, self._metrics_port = group, output, metrics_port
+        self._redactor = redactor
 
     @property
     def exit(self) -> str:
@@ -76,7 +80,7 @@ class Application:
         """Return the application's stdout and stderr from a byte offset on, at most the last
         megabytes.
         """
-        return tail(self._output, _KEPT_BYTES, since_bytes)
+        return tail(self._output, self._redactor, _KEPT_BYTES, since_bytes)
 
     def symptoms(self) -> Symptoms | None:
         """Read the application's session counts from the endpoints of `boreal exec`.
@@ -121,9 +125,8 @@ class Application:
         attempts = _FirstAttempts(checks)
         while True:
             if self.exit:
-                raise _failure(
-                    f"the application ended at its start, with {self.exit}", self._output
-                )
+                what = f"the application ended at its start, with {self.exit}"
+                raise _failure(what, self._output, self._redactor)
             about = next((x.labels for x in self._metrics() if x.name == _PROCESS_INFO), None)
             error = attempts.next_error() if about else "its endpoints do not answer"
             if about and not error:
@@ -133,12 +136,13 @@ class Application:
                     f"the application did not work within {timeout.elapsed_s:.0f} s of its start, "
                     f"so no fault was injected: {error}",
                     self._output,
+                    self._redactor,
                 )
             if timeout.elapsed_s >= shown_s + _PROGRESS_S:
                 shown_s = timeout.elapsed_s
-                show(f"after {shown_s:.0f} s, {error}")
+                show(self._redactor.text(f"after {shown_s:.0f} s, {error}"))
             time.sleep(_POLL_S)
-        self.processes = ProcessWatch(self._group.id, int(about["port"]))
+        self.processes = ProcessWatch(self._group.id, int(about["port"]), self._redactor)
         self.processes.take_snapshot()
         time.sleep(LASTING_S)
         self.processes.take_snapshot()
@@ -209,14 +213,15 @@ def started(
     `checks` are the commands that test it; `show` gets their last error while it starts. Raises
     BadUsage if they succeed without the application, and ProcessFailed if they never succeed.
     """
+    redactor = Redactor(state_dir=data_dir)
     # A check that only queues a job succeeds by itself. The stored ids then show the worker's part.
     if not any(check.stored_ids for check in checks):
-        _refuse_independent(checks)
+        _refuse_independent(checks, redactor)
     (metrics_port,) = free_ports(1)
     command = _through_exec(spec, data_dir, f"--metrics-port={metrics_port}")
     with tempfile.TemporaryFile() as output, ProcessGroup(command, output) as group:
         try:
-            application = Application(group, output, metrics_port)
+            application = Application(group, output, metrics_port, redactor)
             application.await_ready(checks, spec, show)
             yield application
         finally:
@@ -224,19 +229,27 @@ def started(
 
 
 def set_up(spec: ApplicationSpec, data_dir: Path, log: Path) -> None:
-    """Run a set-up command to its end through `boreal exec`. Raises ProcessFailed if it fails."""
-    with log.open("w+b") as output, ProcessGroup(_through_exec(spec, data_dir), output) as group:
+    """Run a set-up command to its end through `boreal exec`, and then write its output to `log`.
+
+    Raises ProcessFailed if it fails.
+    """
+    redactor = Redactor(state_dir=data_dir)
+    with tempfile.TemporaryFile() as output:
         try:
-            code = group.process.wait(_SETUP_TIMEOUT_S)
+            with ProcessGroup(_through_exec(spec, data_dir), output) as group:
+                code = group.process.wait(_SETUP_TIMEOUT_S)
         except subprocess.TimeoutExpired:
             what = f"the set-up command did not end within {_SETUP_TIMEOUT_S:.0f} s"
-            raise _failure(what, output) from None
+            raise _failure(what, output, redactor) from None
+        finally:
+            output.seek(0)
+            redactor.copy(output, log)
         if code:
-            raise _failure(f"the set-up command ended with {describe_exit(code)}", output)
+            raise _failure(f"the set-up command ended with {describe_exit(code)}", output, redactor)
 
 
-def _failure(what: str, output: IO[bytes]) -> ProcessFailed:
-    printed = tail(output, _SHOWN_BYTES).strip()
+def _failure(what: str, output: IO[bytes], redactor: Redactor) -> ProcessFailed:
+    what, printed = redactor.text(what), tail(output, redactor, _SHOWN_BYTES).strip()
     return ProcessFailed(f"{what}\nIts output ends with:\n{printed}" if printed else what)
 
 
@@ -263,7 +276,7 @@ def _arguments(run: str) -> Sequence[str]:
     return words if is_plain else (*SHELL, run)
 
 
-def _refuse_independent(checks: Sequence[Command]) -> None:
+def _refuse_independent(checks: Sequence[Command], redactor: Redactor) -> None:
     """Raise BadUsage if the checks succeed before the application has started.
 
     Another server on the application's port would pass every experiment in its place.
@@ -272,8 +285,8 @@ def _refuse_independent(checks: Sequence[Command]) -> None:
     while checks and not any(check.attempt() for check in checks):
         if time.monotonic() > deadline_s:
             raise BadUsage(
-                f"`{checks[0].run}` succeeds before the application has started, so it cannot show "
-                "that the application fails. Stop any other copy of the application, and use a "
-                "command that fails when a request does, such as `curl -f`"
+                f"`{redactor.text(checks[0].run)}` succeeds before the application has started, so "
+                "it cannot show that the application fails. Stop any other copy of the "
+                "application, and use a command that fails when a request does, such as `curl -f`"
             )
         time.sleep(_POLL_S)

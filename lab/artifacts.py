@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import shutil
+from functools import partial
 from pathlib import Path
 
 from lab.history import to_lines
+from lab.redaction import Redactor
 from lab.report import as_json, render
 from lab.result import Result, VerdictStatus
 
@@ -33,5 +35,14 @@ def save(result: Result, page: Path, logs: Path | None) -> dict[str, Path]:
         kept["output"] = output_path(page)
         kept["output"].write_text(result.application_output, "utf-8")
     if result.holds is not VerdictStatus.PASSED and logs and logs.is_dir():
-        kept["logs"] = shutil.copytree(logs, page.with_suffix(".logs"), dirs_exist_ok=True)
+        kept["logs"] = page.with_suffix(".logs")
+        shutil.copytree(
+            logs, kept["logs"], copy_function=partial(_copy_log, logs.parent), dirs_exist_ok=True
+        )
     return kept
+
+
+def _copy_log(state_dir: Path, source: str, target: str) -> None:
+    """Copy a log without secrets: a server logs the text of each statement that fails."""
+    with Path(source).open("rb") as log:
+        Redactor(state_dir=state_dir).copy(log, Path(target))

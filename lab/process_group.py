@@ -9,7 +9,11 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import IO, Self
 
+from lab.redaction import Redactor
+
 SHELL = ("/bin/sh", "-c")
+_SECRET_BYTES = 4096
+"""An upper bound for the size of a secret in any encoding."""
 _WATCHDOG = "trap '' TERM; read -r _; kill -TERM 0; sleep 2; kill -KILL 0"
 """The shell script that kills its process group once its input closes.
 
@@ -81,7 +85,14 @@ def describe_exit(code: int) -> str:
     return f"exit code {code}" if code >= 0 else f"signal {-code}"
 
 
-def tail(output: IO[bytes], most_bytes: int, since_bytes: int = 0) -> str:
-    """The end of an output file, without moving the offset at which its writers continue."""
-    start = max(os.fstat(output.fileno()).st_size - most_bytes, since_bytes)
-    return os.pread(output.fileno(), most_bytes, start).decode(errors="replace")
+def tail(output: IO[bytes], redactor: Redactor, most_bytes: int, since_bytes: int = 0) -> str:
+    """The end of an output file, without secrets.
+
+    The offset at which the file's writers continue does not move.
+    """
+    size = os.fstat(output.fileno()).st_size
+    start = max(size - most_bytes, since_bytes)
+    margin = min(start, _SECRET_BYTES)  # a secret may begin before `start`
+    text = os.pread(output.fileno(), size - start + margin, start - margin).decode(errors="replace")
+    skipped = os.pread(output.fileno(), margin, start - margin).decode(errors="replace")
+    return redactor.text(text)[len(skipped) :]

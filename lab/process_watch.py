@@ -12,6 +12,7 @@ from dataclasses import replace
 import psutil
 
 from lab.checkers.lost_processes import ProcessInfo, Snapshot
+from lab.redaction import Redactor
 
 _CONNECTION_LOOKS = 20
 """How many snapshots of each process list its TCP connections. Listing them is slow."""
@@ -20,12 +21,12 @@ _CONNECTION_LOOKS = 20
 class ProcessWatch:
     """Records snapshots of a process group's members, and of their descendants in other groups."""
 
-    def __init__(self, group: int, port: int) -> None:
+    def __init__(self, group: int, port: int, redactor: Redactor) -> None:
         """Watch the process group `group`, without its leader.
 
         `port` is the application's endpoint.
         """
-        self._group, self._port = group, port
+        self._group, self._port, self._redactor = group, port, redactor
         self._snapshots: list[Snapshot] = []
         self._looks = Counter[int]()
         self._connected: set[int] = set()
@@ -36,7 +37,7 @@ class ProcessWatch:
         for process in self._processes():
             with suppress(psutil.Error):  # it has just ended, or belongs to another user
                 if command := " ".join(process.cmdline()).strip():  # a zombie has none
-                    connected = self._is_connected(process)
+                    command, connected = self._redactor.text(command), self._is_connected(process)
                     found.append(
                         ProcessInfo(pid=process.pid, command=command, is_connected=connected)
                     )

@@ -37,6 +37,7 @@ from lab.faults.injector import Injector
 from lab.faults.region_injector import RegionInjector
 from lab.faults.schedule import ScheduledFault, ends_by_itself, plan, within
 from lab.faults_spec import FaultKind
+from lab.redaction import Redactor
 from lab.result import Fault, Result, Span, Verdict, VerdictStatus
 from lab.roles import WRITER, Status, by_instance, capacities, roles, spans, unhealthy
 from lab.sessions import engine_of, once_applied, retrying
@@ -88,7 +89,7 @@ def run(
     ]
     dsn = deployment.dsn()
     for check in checks:
-        check.dsn = lambda: dsn
+        check.dsn, check.state_dir = lambda: dsn, deployment.state_dir
     start = partial(started, experiment.application, deployment.state_dir, checks, display.log)
     with ExitStack() as stack:
         with display.waiting("starting the application ..."):
@@ -124,6 +125,8 @@ def _run(
     dsn, crashed_before = deployment.dsn(), deployment.crashes()
     recovery = None
     loads = WorkloadGroup(experiment, seed, lambda _: dsn, deployment.instance_dsns, clock)
+    for check in loads.commands:
+        check.state_dir = deployment.state_dir
     if loads.workloads:
         with display.waiting("creating the tables ..."):
             loads.prepare()  # before the clock starts, or a fault could come before the load
@@ -168,7 +171,7 @@ def _run(
         if experiment.expects(NO_SERVER_CRASHED):
             crashed = deployment.crashes()
             cluster_verdicts[NO_SERVER_CRASHED] = verdicts.crashes_verdict(crashed_before, crashed)
-    return Result(
+    result = Result(
         name=experiment.name,
         description=experiment.description,
         seed=seed,
@@ -189,6 +192,7 @@ def _run(
         ),
         recovery=recovery,
     )
+    return Redactor(dsn=dsn, state_dir=deployment.state_dir).result(result)
 
 
 def _application_verdicts(

@@ -8,6 +8,7 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from pathlib import Path
 from random import Random
 from types import MappingProxyType
 
@@ -16,6 +17,7 @@ from boreal.errors import BadUsage, Internal
 from boreal.operations.stored_writes import DEFAULT_TIMEOUT_S, new_ids
 from lab.history import COMMAND_STEP, Operation, Outcome
 from lab.process_group import SHELL, ProcessGroup, describe_exit, tail
+from lab.redaction import Redactor
 from lab.sessions import Session
 from lab.workloads.workload import Step, Workload
 
@@ -44,6 +46,8 @@ class Command(Workload):
 
     The runner sets it.
     """
+    state_dir: Path | None = None
+    """The directory of the cluster whose secrets are hidden in errors. The runner sets it."""
 
     def __init__(self, *, name: str, options: Mapping[str, object], seed: int) -> None:
         super().__init__(name=name, options=options, seed=seed)
@@ -84,8 +88,11 @@ class Command(Workload):
                 code = group.process.wait(self.timeout_s)
             except subprocess.TimeoutExpired:
                 return f"no answer in {self.timeout_s:g} s"
-            printed = " ".join(tail(output, _ERROR_BYTES).split())
-        return ": ".join(filter(None, (describe_exit(code), printed))) if code else ""
+            if not code:
+                return ""
+            redactor = Redactor(dsn=variables[URL_VARIABLE], state_dir=self.state_dir)
+            printed = " ".join(tail(output, redactor, _ERROR_BYTES).split())
+        return ": ".join(filter(None, (describe_exit(code), printed)))
 
     def _create(self, _session: Session) -> None:
         raise Internal("a command has no table")

@@ -15,6 +15,7 @@ import psutil
 import psycopg
 import pytest
 
+from boreal.local import aws
 from boreal.local.ports import free_ports
 from boreal.testing import Cluster
 from lab.rehearse import SCENARIOS
@@ -50,13 +51,18 @@ def _outcomes(command):
 def test_a_careful_pool_recovers_from_a_failover(cluster, tmp_path):
     former = cluster.writer_name()
     options = (f"--data-dir={cluster.directory}", "--scenario=failover", "--stale-dns=1s")
-    code, found = _outcomes(_rehearse(tmp_path, "careful", *options, "--within=2min", "--json"))
+    options += (f"--setup=env; echo {cluster.config.password}", "--within=2min", "--json")
+    code, found = _outcomes(_rehearse(tmp_path, "careful", *options))
     assert (code, found["failover"]["holds"]) == (0, "passed"), found
     assert found["failover"]["recovered_after_s"] > 0
     assert "GET" in (tmp_path / "rehearse-failover.application.log").read_text()
     result = json.loads((tmp_path / "rehearse-failover.json").read_text())
     assert [span["title"] for span in result["stale_endpoint"]] == [former]
     assert result["duration_s"] < 120, "it did not end early"
+    published = "".join(file.read_text() for file in tmp_path.rglob("*") if file.is_file())
+    assert "PGPASSWORD=***" in published
+    assert cluster.config.password not in published
+    assert aws.find(cluster.directory).secret_key not in published
 
 
 @needs("curl")

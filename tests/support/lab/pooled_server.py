@@ -3,7 +3,7 @@
     python pooled_server.py PORT naive|careful
 
 The naive pool discards only closed connections. The careful one discards one after any error, and
-has a socket timeout.
+has a socket timeout. Both print their secrets.
 """
 
 import os
@@ -12,6 +12,8 @@ import sys
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import psycopg
+
+_SECRETS = ("DATABASE_URL", "PGPASSWORD", "AWS_SECRET_ACCESS_KEY")
 
 
 class Pool:
@@ -44,6 +46,7 @@ class Pool:
 
 def main(port, kind):
     pool = Pool(os.environ["DATABASE_URL"], careful=kind == "careful")
+    print(*(os.environ[name] for name in _SECRETS), flush=True)
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self):

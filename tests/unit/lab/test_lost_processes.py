@@ -12,6 +12,7 @@ from lab import verdicts
 from lab.checkers.lost_processes import ProcessInfo, Snapshot, find_lost, is_complete, with_lost
 from lab.process_group import SHELL, ProcessGroup
 from lab.process_watch import ProcessWatch
+from lab.redaction import Redactor
 from lab.result import VerdictStatus
 from tests.support.waiting import until
 
@@ -78,7 +79,7 @@ def test_the_watch_finds_orphans_other_sessions_and_connections(tmp_path):
             ProcessGroup((*SHELL, script, sys.executable, client), log) as group,
             server.accept()[0],
         ):
-            watch = ProcessWatch(group.id, port)
+            watch = ProcessWatch(group.id, port, Redactor())
 
             def commands():
                 watch.take_snapshot()
