@@ -17,14 +17,13 @@ from boreal.engines.versions import (
     release_of,
 )
 from boreal.errors import BadUsage
-from boreal.local import (
-    cluster,
-)
+from boreal.local import builds, cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.fleet import ENGINE
 from boreal.model import aurora_versions
 from boreal.names import (
     ENGINE_TITLES,
+    FIRST,
     check_engine,
 )
 from boreal.operations.reporter import Reporter
@@ -172,6 +171,32 @@ def postgres_of(options: UpOptions, before: ClusterConfig | None) -> str:
                 "and `boreal upgrade --to` then move a cluster to your own build"
             )
     return chosen
+
+
+def check_replacement(first: ClusterConfig, postgres: str) -> None:
+    """Raise BadUsage unless the installation `postgres` passes a minor upgrade's check for every
+    cluster that would get it. A build that no longer runs can be replaced by any.
+    """
+    engine_dir = first.fleet.engine_dir
+    users: dict[str, str] = {}
+    for config in (first, *map(cluster.load, cluster.others(first.fleet.directory))):
+        if config.engine == POSTGRES and majors.numbered(config.major) is majors.DEFAULT:
+            for source in [each.build for each in config.compute] or [""]:
+                users.setdefault(source or first.fleet.postgres, config.name or FIRST)
+    for source, name in users.items():
+        try:
+            former = builds.inspect(POSTGRES, source, engine_dir)
+        except BadUsage:
+            continue
+        target = builds.inspect(POSTGRES, postgres, engine_dir)
+        try:
+            builds.check(target, former, engine_dir)
+        except BadUsage as error:
+            raise BadUsage(
+                f"--postgres {postgres} cannot replace {source}, which the cluster {name} runs: "
+                f"{error.message}. Leave the option out. `boreal engines default` chooses the "
+                "build of new clusters, and `boreal import` copies the data into one"
+            ) from error
 
 
 def mysql_of(options: UpOptions, before: ClusterConfig | None) -> str:

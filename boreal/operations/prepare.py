@@ -41,6 +41,7 @@ from boreal.names import (
 from boreal.operations.engine_choice import (
     aurora_version_of,
     check_prerequisites,
+    check_replacement,
     engine_of,
     first_postgres,
     locale_of,
@@ -172,6 +173,7 @@ def _check_can_change(
         )
     if before.fleet.postgres != config.fleet.postgres:
         _check_instances_stopped(before, POSTGRES)
+        check_replacement(before, config.fleet.postgres)
     if before.fleet.mysql != config.fleet.mysql:
         _check_instances_stopped(before, MYSQL)
     if before.fleet.insecure is not config.fleet.insecure:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import shutil
 import socket
 import subprocess
 import sys
@@ -37,6 +38,7 @@ from boreal.operations.up_options import UpOptions
 from boreal_cli.main import main
 from tests.support.cli.kit import boreal
 from tests.support.command import run_boreal
+from tests.support.engine_builds import fake_build
 from tests.support.waiting import TIMEOUT_S
 
 SLEEPER = (sys.executable, "-S", "-c", "import time; print('slept', flush=True); time.sleep(60)")
@@ -405,6 +407,22 @@ def test_postgresql_is_exchanged_only_when_no_instance_runs(
     assert settled(postgres=named).fleet.postgres == named
     with pytest.raises(BadUsage, match="boreal down"):
         settled(postgres=BUNDLED)
+
+
+def test_postgresql_is_not_exchanged_for_a_build_that_lacks_an_extension(
+    config: cluster.ClusterConfig, settled: Callable[..., cluster.ClusterConfig]
+) -> None:
+    richer = fake_build(config.data_dir / "richer", bundled().version)
+    (richer / "share").unlink()
+    shutil.copytree(bundled().home / "share", richer / "share")
+    control = next((richer / "share").rglob("plpgsql.control"))
+    shutil.copy(control, control.with_stem("plperl"))
+    assert settled(postgres=str(richer)).fleet.postgres == str(richer)
+    with pytest.raises(BadUsage, match=r"the cluster main runs: .* has: plperl"):
+        settled(postgres=BUNDLED)
+    assert cluster.load(config.data_dir).fleet.postgres == str(richer)
+    shutil.rmtree(richer)
+    assert settled(postgres=BUNDLED).fleet.postgres == BUNDLED
 
 
 def test_a_cluster_without_certificates_is_told_of(config: cluster.ClusterConfig) -> None:
