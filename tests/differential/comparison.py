@@ -83,6 +83,7 @@ def advance_counters(oracle, writer):
     """No counter has gone back. The oracle skips the values that Boreal has skipped."""
     found = dict(writer.run_script("counters"))
     for name, value in oracle.run_script("counters"):
-        assert int(found[name] or 0) >= int(value), f"{name} went from {value} to {found[name]}"
+        has_advanced = int(found[name] or 0) >= int(value or 0)
+        assert has_advanced, f"{name} went from {value} to {found[name]}"
         if found[name] != value:
             oracle.run_script("set-counter", name=name, value=found[name])

@@ -280,8 +280,6 @@ class Run(ExitStack):
         revision = self._next_revision()
         expected = comparison.read_contents(self.oracle)
         self._compare_server("the writer", self.writer, expected)
-        if self.engine == POSTGRES:
-            reconnecting(self._compare_unlogged_table)
         reader = self.cluster.reader()
         until(lambda: _revision(reader) == revision, "the reader to catch up")
         self._compare_server("the reader", reader, expected)
@@ -331,6 +329,8 @@ class Run(ExitStack):
 
     def accept_differences(self):
         """Counters may have skipped values."""
+        if self.engine == POSTGRES:
+            self._compare_unlogged_table()
         comparison.advance_counters(self.oracle, self.writer)
 
     def _check_proxy(self):

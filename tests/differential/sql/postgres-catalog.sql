@@ -79,7 +79,7 @@ select format('begin; set local role %s; ' || action || '; rollback', refobjid::
 
 -- [counters]
 select sequencename, last_value from pg_sequences
-    where sequencename in ('coupons_id_seq', 'invoice_numbers')
+    where sequencename in ('coupons_id_seq', 'invoice_numbers', 'staging_id_seq')
 
 -- [set-counter]
 select setval('<name>', <value>)
