@@ -179,6 +179,20 @@ def configure_database(target: Session, database: Database, reporter: Reporter) 
                 reporter.notice(f"left behind: {error.message}")
 
 
+def reconfigure_database(target: Session, database: Database, reporter: Reporter) -> None:
+    """Replace the owner, privileges and settings that `configure_database` has given the session's
+    database. It stays read-only.
+    """
+    name, former = f"database {identifier(database.name)}", read_database(target)
+    for grantee in {grantee for _, grantee, _ in former.grants if grantee} - {INTEGRATION}:
+        run(target, f"revoke all on {name} from {identifier(grantee)} cascade")
+    for setting in former.settings:
+        if setting.is_copied and (setting.role or setting.name != _READ_ONLY):
+            run(target, f"alter {_holder(name, setting)} reset {identifier(setting.name)}")
+    configure_database(target, database, reporter)
+    set_read_only(target, database.name)
+
+
 def set_read_only(target: Session, database: str) -> None:
     """Make the database read-only for new sessions until the cut-over.
 
@@ -201,9 +215,14 @@ def _set(target: Session, database: str, setting: Setting) -> None:
 
     FROM CURRENT takes the value as it is stored; a literal would turn a list into one item.
     """
-    whose = database
-    if setting.role:
-        whose = f"role {identifier(setting.role)}{f' in {database}' * setting.in_database}"
+    whose = _holder(database, setting)
     with explained(f"the setting {setting.name} of {whose}"), target.transaction():
         target.execute("select set_config(%s, %s, true)", (setting.name, setting.value))
         run(target, f"alter {whose} set {identifier(setting.name)} from current")
+
+
+def _holder(database: str, setting: Setting) -> str:
+    """Return the role or database that has a setting, as ALTER names it."""
+    if not setting.role:
+        return database
+    return f"role {identifier(setting.role)}{f' in {database}' * setting.in_database}"

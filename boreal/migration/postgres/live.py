@@ -10,7 +10,7 @@ from boreal.concurrency.waiting import wait_until
 from boreal.engines.majors import Major
 from boreal.errors import BadUsage, BorealError, Failed, NotNow, ProcessFailed, Unreachable
 from boreal.migration.comparison import report_earlier_cutover
-from boreal.migration.postgres import live_checks
+from boreal.migration.postgres import global_objects, live_checks
 from boreal.migration.postgres.checks import check_extension_tables
 from boreal.migration.postgres.contents import BEGIN_SNAPSHOT, copy_database, major_version, phase
 from boreal.migration.postgres.cutover import Cutover
@@ -38,8 +38,8 @@ from boreal.migration.source import DATABASE_NOTE, CopyInterrupted, Finding, Job
 _RESTART_S = 120.0
 _CONNECT_S = 30.0
 _STEADY_S = 0.3
-_SCHEMA, _ROLES, _VERIFIED = "schema 2", "roles", "verified"
-"""The keys in `Job.notes` of the schema's and roles' digests, and of the verified cut-over."""
+_SCHEMA, _VERIFIED = "schema 2", "verified"
+"""The keys in `Job.notes` of the schema's digest, and of the verified cut-over."""
 _SCHEMA_FORMAT_1 = "schema"
 """The key of the schema's digest in an import that release 1.0.0 began, until its next check."""
 _SUSPENDED = "comparison"
@@ -110,10 +110,10 @@ class LivePostgres(OneShot):
             digest = live_checks.schema_digest(
                 self._server, source, replication, f"--snapshot={snapshot}"
             )
-            job.remember({_SCHEMA: digest, _ROLES: live_checks.roles_digest(source)})
-            job.remember({DATABASE_NOTE: self._server.database})
+            job.remember({_SCHEMA: digest, DATABASE_NOTE: self._server.database})
             suspended = read_suspended(source)
-            self._copy_roles(job)
+            with Server.of(job.target).session() as target:
+                global_objects.copy(job, source, target)
             copy_database(self._server, source, job, self._capabilities)
             with self._target(job).session() as target, phase(job.reporter, "following the source"):
                 for statement in suspended.suspend:
@@ -197,11 +197,6 @@ class LivePostgres(OneShot):
                 raise BadUsage(_NOT_SUBSCRIBED.format(replication.name))
             with phase(job.reporter, "slot and publications are removed"):
                 replication.remove(source)
-            if live_checks.roles_digest(source) != job.notes[_ROLES]:
-                job.reporter.notice(
-                    "left behind: changes since the copy to roles, or to the database's owner, "
-                    "privileges or settings"
-                )
             if sessions := value(target, _OTHER_SESSIONS + f" and usename <> '{ADMIN}'"):
                 job.reporter.notice(
                     f"sessions connected to {job.name}: {sessions}. Those from before the cut-over "
@@ -224,6 +219,7 @@ class LivePostgres(OneShot):
             check_extension_tables(source, target)
 
         def commit() -> None:
+            global_objects.copy_changes(job, source, target)
             job.remember({_VERIFIED: "yes"})
             with target.transaction():
                 replication.unsubscribe(target)

@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
-from dataclasses import replace
 
 from boreal.engines.postgres.relations import RELATIONS
 from boreal.errors import Unreachable
 from boreal.migration.postgres import schema
 from boreal.migration.postgres.checks import matching, relations
 from boreal.migration.postgres.contents import LARGE_OBJECTS, major_version
-from boreal.migration.postgres.databases import read_database
 from boreal.migration.postgres.replication import Replication
-from boreal.migration.postgres.roles import read_roles
 from boreal.migration.postgres.server import Server, Session, column, value
 from boreal.migration.postgres.tables import read_tables
 from boreal.migration.source import Finding, note, refused
@@ -126,20 +123,15 @@ def check_replication(server: Server, source: Session) -> Iterator[Finding]:
 def schema_digest(server: Server, source: Session, replication: Replication, *options: str) -> str:
     """Return a hash that changes with the database's schema. `options` are passed to pg_dump."""
     history = column(source, _HISTORY.format(tables=_IDENTITIES, name=replication.name))
-    return _hash((history, schema.digest(server, major_version(source), *options)))
+    return digest_of((history, schema.digest(server, major_version(source), *options)))
 
 
 def format_1_digest(server: Server, source: Session, replication: Replication) -> str:
     """The `schema_digest` of release 1.0.0, which VACUUM FULL and CLUSTER can change."""
     history = column(source, _HISTORY.format(tables=_FORMAT_1_VERSIONS, name=replication.name))
-    return _hash((history, schema.digest(server, major_version(source), whole=True)))
+    return digest_of((history, schema.digest(server, major_version(source), whole=True)))
 
 
-def roles_digest(source: Session) -> str:
-    """Return a hash of the roles and the database's own properties, without passwords."""
-    roles = [replace(role, password=None) for role in read_roles(source)]
-    return _hash((roles, read_database(source)))
-
-
-def _hash(state: object) -> str:
+def digest_of(state: object) -> str:
+    """Return a hash of a value's `repr`."""
     return hashlib.sha256(repr(state).encode()).hexdigest()[:32]

@@ -66,16 +66,13 @@ class OneShot:
 
     def copy(self, job: Job) -> None:
         """Copy the roles, then each database as of one snapshot."""
-        self._copy_roles(job)
+        with self._first.session() as source, Server.of(job.target).session() as target:
+            create_roles(target, read_roles(source))
         for name in self._databases:
             server = self._server.at(name)
             with server.session() as source:
                 run(source, BEGIN_SNAPSHOT)
                 copy_database(server, source, job, self._capabilities)
-
-    def _copy_roles(self, job: Job) -> None:
-        with self._first.session() as source, Server.of(job.target).session() as target:
-            create_roles(target, read_roles(source))
 
     def _is_left_behind(self, database: str) -> bool:
         """Whether a database is not copied although it may hold data."""

@@ -5,7 +5,7 @@ The master user becomes a member of every imported role, so that it can assign t
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 import psycopg
@@ -159,7 +159,7 @@ def check_roles(roles: Sequence[Role]) -> list[Finding]:
         ),
         left_behind(
             "MD5 passwords; set them again with ALTER ROLE",
-            [role.name for role in logins if role.password and not _is_scram(role)],
+            [role.name for role in logins if role.password and not has_copyable_password(role)],
         ),
         left_behind(
             "the attribute BYPASSRLS",
@@ -184,18 +184,54 @@ def check_roles(roles: Sequence[Role]) -> list[Finding]:
 
 def create_roles(target: Session, roles: Sequence[Role]) -> None:
     """Create roles in the new cluster, as its master user. Built-in names are skipped."""
-    new = [role for role in roles if not is_built_in(role.name)]
+    _define_roles(target, roles, present={}, revoked_passwords=())
+
+
+def update_roles(
+    target: Session, roles: Sequence[Role], revoked_passwords: Collection[str]
+) -> None:
+    """Give roles of the new cluster the source's definitions, and create those that it lacks.
+
+    A role whose password cannot be copied keeps the one that it has in the new cluster, unless
+    its name is in `revoked_passwords`.
+    """
+    present = {role.name: role for role in read_roles(target)}
+    _define_roles(target, roles, present, revoked_passwords)
+
+
+def drop_roles(target: Session, names: Collection[str]) -> None:
+    """Drop those of the named roles that the new cluster has."""
+    for role in read_roles(target):
+        if role.name in names:
+            with explained(f"cannot drop the role {role.name}, which the source no longer has"):
+                run(target, f"drop role {identifier(role.name)}")
+
+
+def has_copyable_password(role: Role) -> bool:
+    """Whether a role has a SCRAM password, and the source's user can read its hash."""
+    return (role.password or "").startswith(_SCRAM)
+
+
+def _define_roles(
+    target: Session,
+    roles: Sequence[Role],
+    present: Mapping[str, Role],
+    revoked_passwords: Collection[str],
+) -> None:
+    wanted = [role for role in roles if not is_built_in(role.name)]
     if value(target, "select current_setting('boreal.like_aurora', true) = 'on'"):
-        new = [_with_replication_by_membership(role) for role in new]
+        wanted = [_with_replication_by_membership(role) for role in wanted]
     with target.transaction():
         run(target, "set local boreal.imports_roles = on")
-        for role in new:
-            with explained(f"cannot create the role {role.name}"):
-                run_secret(target, _creation(role))
-                if role.comment:
-                    name = identifier(role.name)
-                    run(target, f"comment on role {name} is {literal(role.comment)}")
-        for role in new:
+        for role in wanted:
+            name, former = identifier(role.name), present.get(role.name)
+            with explained(f"cannot {'change' if former else 'create'} the role {role.name}"):
+                run_secret(target, _definition(role, former, role.name in revoked_passwords))
+                if role.comment != (former and former.comment):
+                    run(target, f"comment on role {name} is {literal(role.comment or '')}")
+                for each in filter(_is_grantable, former.memberships if former else ()):
+                    run(target, f"revoke {identifier(each.group)} from {name}")
+        for role in wanted:
             managers = [Membership(group=MANAGERS, inherit=True)] if role.superuser else []
             for each in filter(_is_grantable, (*role.memberships, *managers)):
                 with explained(f"cannot grant {each.group} to {role.name}"):
@@ -210,15 +246,11 @@ def _with_replication_by_membership(role: Role) -> Role:
     return replace(role, replication=False, memberships=memberships)
 
 
-def _is_scram(role: Role) -> bool:
-    return (role.password or "").startswith(_SCRAM)
-
-
 def _is_grantable(membership: Membership) -> bool:
     return membership.group in _GRANTABLE or not is_built_in(membership.group)
 
 
-def _creation(role: Role) -> str:
+def _attributes(role: Role) -> list[str]:
     attributes = {
         "login": role.login,
         "inherit": role.inherit,
@@ -227,13 +259,22 @@ def _creation(role: Role) -> str:
         "replication": role.replication,
         "bypassrls": _keeps_bypassrls(role),
     }
-    options = [name if has else f"no{name}" for name, has in attributes.items()]
+    return [name if has else f"no{name}" for name, has in attributes.items()]
+
+
+def _definition(role: Role, former: Role | None, revokes_password: bool) -> str:
+    """Return the CREATE ROLE, or the ALTER ROLE that makes `role` of `former`."""
+    # Naming an attribute in ALTER ROLE takes a privilege, even if its value stays.
+    unchanged = _attributes(former) if former else []
+    options = [each for each in _attributes(role) if each not in unchanged]
     options.append(f"connection limit {role.connection_limit:d}")
-    if role.valid_until:
-        options.append(f"valid until {literal(role.valid_until)}")
-    if role.password and _is_scram(role):
+    if role.valid_until or (former and former.valid_until):
+        options.append(f"valid until {literal(role.valid_until or 'infinity')}")
+    if role.password and has_copyable_password(role):
         options.append(f"password {literal(role.password)}")
-    return f"create role {identifier(role.name)} {' '.join(options)}"
+    elif revokes_password:
+        options.append("password null")
+    return f"{'alter' if former else 'create'} role {identifier(role.name)} {' '.join(options)}"
 
 
 def _grant(role: Role, membership: Membership) -> str:

@@ -42,6 +42,15 @@ SHOP = '''
 create role "Shop ""Owner""" nologin;
 create role clerk login password 'clerk-secret' connection limit 7 in role pg_monitor;
 create role auditor;
+create role rotated login password 'revoked' valid until '2020-01-01' in role pg_monitor, auditor;
+create role locked login password 'secret';
+create role dropped login password 'secret';
+create role downgraded login password 'revoked';
+create role barred login password 'secret';
+create role by_hand login;
+revoke connect on database shop from public;
+grant connect on database shop to clerk, rotated, locked, dropped, downgraded, barred, by_hand;
+alter role rotated set work_mem = '1MB';
 alter role clerk set search_path = "Odd %s", public;
 alter database shop owner to "Shop ""Owner""";
 alter database shop set datestyle = 'SQL, DMY';
@@ -130,6 +139,14 @@ update tally set n = 3 where n = 2; insert into scratch values (1);
 update old_ledger set n = 2 where n = 1; update stock set id = 3 where id = 1;
 truncate shops restart identity cascade; insert into shops values (2);
 """
+ROLE_CHANGES = """
+alter role rotated password 'current' valid until 'infinity' createdb;
+revoke pg_monitor from rotated; alter role rotated reset work_mem;
+alter role locked nologin; alter role by_hand connection limit 5;
+revoke connect on database shop from dropped, barred; drop role dropped;
+create role hired login password 'secret' in role clerk; alter role hired set work_mem = '2MB';
+set password_encryption = md5; alter role downgraded password 'current';
+"""
 REFRESHES = """
 insert into parts values (2); refresh materialized view stale; insert into parts values (3);
 refresh materialized view z_count; refresh materialized view a_count;
@@ -196,6 +213,26 @@ def findings(result, severity):
     )
 
 
+def assert_role_changes_arrived(cluster):
+    def answer(user, password, query="select true"):
+        try:
+            with cluster.connect(dbname="shop", user=user, password=password) as session:
+                return session.execute(query).fetchone()
+        except psycopg.OperationalError as error:
+            return str(error)
+
+    for user in ("rotated", "downgraded"):
+        assert "authentication failed" in answer(user, "revoked")
+    assert "authentication failed" in answer("dropped", "secret")
+    assert "not permitted to log in" in answer("locked", "secret")
+    assert "permission denied for database" in answer("barred", "secret")
+    assert answer("by_hand", "set here") == (True,)
+    rights = """select pg_has_role('pg_monitor', 'member'), pg_has_role('auditor', 'member'),
+        rolcreatedb, current_setting('work_mem') from pg_roles where rolname = user"""
+    assert answer("rotated", "current", rights) == (False, True, True, "4MB")
+    assert answer("hired", "secret", rights) == (True, False, False, "2MB")
+
+
 def test_a_database_moves_in_under_load_and_across_restarts(fleet, source, name):
     source.server.run("create database shop template template0 encoding 'LATIN1' locale 'C'")
     with source.connect("shop") as session:
@@ -207,6 +244,7 @@ def test_a_database_moves_in_under_load_and_across_restarts(fleet, source, name)
         source.server.run(CHANGES + UNQUALIFIED_CHANGES, database="shop")
         with imported(fleet, name, "shop") as new:
             new.execute("begin read write; update stock set n = 9 where id = 2; commit")
+            new.execute("begin read write; alter role by_hand password 'set here'; commit")
         verified = fleet.boreal("import", name, "--verify", check=False)
         assert verified.strip().endswith("because they differ: public.stock")
         cluster.kill_cold()
@@ -218,6 +256,7 @@ def test_a_database_moves_in_under_load_and_across_restarts(fleet, source, name)
     source.server.stop()
     source.server.start()
     source.server.run("insert into orders (note) values ('last')", REFRESHES, database="shop")
+    source.server.run(ROLE_CHANGES, database="shop")
     conversion = "alter table prices alter cents type int using 100 * cents"
     source.server.run("vacuum full prices", conversion, database="shop")
     until(lambda: not import_json(fleet, name)["problems"], "the subscription to work")
@@ -233,6 +272,8 @@ def test_a_database_moves_in_under_load_and_across_restarts(fleet, source, name)
     for table in ("tally", "old_ledger", "stock", "scratch", "indexed", "prices"):
         assert f"public.{table} is copied again" in finished
     assert source.leftovers("shop") == []
+    assert "set them again with ALTER ROLE: downgraded" in finished
+    assert_role_changes_arrived(cluster)
     assert schema_of(f"{cluster.dsn.rpartition('/')[0]}/shop") == schema_of(source.url("shop"))
     with imported(fleet, name, "shop", user="clerk", password="clerk-secret") as clerk:
         assert clerk.execute("select n from private order by 1").fetchall() == [(1,), (3,)]
