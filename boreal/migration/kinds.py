@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Sequence
 from pathlib import Path
 
 from boreal.client.control import Place
+from boreal.engines import MYSQL
 from boreal.engines.majors import Major
+from boreal.engines.mysql.defaults import defaults_of as mysql_defaults
+from boreal.engines.postgres.defaults import defaults_of as postgres_defaults
 from boreal.errors import BadUsage
-from boreal.migration.source import Checked, Method, Source
+from boreal.migration.source import Checked, Finding, LiveSource, Method, Severity, Source
 
 _SCHEME = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*)://")
 _POSTGRES = ("postgres", "postgresql")
@@ -33,6 +37,19 @@ def checked_source(
     method = Method.LOGICAL if method is Method.AUTO else method
     source = open_source(given, place, method, major, engine=engine, allow_untested=allow_untested)
     return Checked(source=source, method=method, findings=source.check())
+
+
+def check_settings(
+    checked: Checked, major: Major, aurora_version: str, *, like_aurora: bool
+) -> Sequence[Finding]:
+    """Compare a running server's settings with those that a new cluster of this kind gets."""
+    source = checked.source
+    is_refused = any(each.severity is Severity.REFUSED for each in checked.findings)
+    if is_refused or not isinstance(source, LiveSource):  # it may not even be readable
+        return ()
+    if source.engine == MYSQL:
+        return source.check_settings(mysql_defaults(aurora_version, like_aurora=like_aurora))
+    return source.check_settings(postgres_defaults(major, {}, like_aurora=like_aurora))
 
 
 def open_source(

@@ -14,6 +14,8 @@ from boreal.operations.reporter import Reporter
 
 DATABASE_NOTE = "database"
 """A key of `Job.notes`: the database for the connection string that the user gets."""
+OTHER_SETTINGS = "settings that differ from the new cluster's; `boreal settings` changes them"
+"""The text of the finding of `LiveSource.check_settings`."""
 _NAMES_SHOWN = 8
 
 
@@ -152,6 +154,11 @@ class ConfiguredSource(Source, Protocol):
 @runtime_checkable
 class LiveSource(Source, Protocol):
     """A running server, whose changes the new cluster applies until the cut-over."""
+
+    def check_settings(self, defaults: Mapping[str, str]) -> Sequence[Finding]:
+        """Name the server's settings that change what clients see, and that the new cluster will
+        not have. `defaults` are those of its defaults that are not the engine's own.
+        """
 
     def status(self, job: Job) -> Status:
         """Measure the lag, and find what would prevent or slow the cut-over."""

@@ -13,7 +13,7 @@ from boreal.engines.versions import chosen_aurora_version, chosen_build, chosen_
 from boreal.errors import BadUsage
 from boreal.migration import run
 from boreal.migration.destination import Destination
-from boreal.migration.kinds import checked_source
+from boreal.migration.kinds import check_settings, checked_source
 from boreal.migration.record import Stage
 from boreal.migration.source import LiveSource, Method, Severity
 from boreal.model.capacity import CapacityRange
@@ -82,11 +82,18 @@ class Command:
             engine=engine,
             allow_untested=allow_untested,
         )
-        source, findings = checked.source, checked.findings
+        source = checked.source
         if engine not in {"", source.engine}:
             raise BadUsage(
                 f"the source needs the engine {source.engine}; leave out --engine and its version"
             )
+        aurora_version = chosen_aurora_version(source.engine, engine_version)
+        findings = [
+            *checked.findings,
+            *check_settings(
+                checked, majors.numbered(major), aurora_version, like_aurora=like_aurora
+            ),
+        ]
         severities = {finding.severity for finding in findings}
         result = {
             "source": source.address,
@@ -110,7 +117,7 @@ class Command:
             pause_after_s=pause_after_s,
             capacity=capacity,
             major=major,
-            aurora_version=chosen_aurora_version(source.engine, engine_version),
+            aurora_version=aurora_version,
             like_aurora=like_aurora,
             encrypt=encrypt,
             retention_days=retention_days,

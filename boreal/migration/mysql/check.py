@@ -13,7 +13,7 @@ from boreal.migration.mysql.inventory import USERS_SCHEMAS
 from boreal.migration.mysql.rows import EXPRESSION_SETTINGS
 from boreal.migration.mysql.session import Session, SqlFailed
 from boreal.migration.mysql.time_zone import check_time_zones
-from boreal.migration.source import Finding, left_behind, note, refused
+from boreal.migration.source import OTHER_SETTINGS, Finding, left_behind, note, refused
 from boreal.model import name_case
 
 _OLDEST, _TOO_NEW = (8, 0, 22), (8, 5)
@@ -45,7 +45,16 @@ _SETTINGS_OF_NOTE = (
     "transaction_isolation",
     "auto_increment_increment",
     "auto_increment_offset",
+    "autocommit",
+    "explicit_defaults_for_timestamp",
+    "group_concat_max_len",
+    "max_sort_length",
+    "init_connect",
+    "activate_all_roles_on_login",
+    "default_password_lifetime",
+    "require_secure_transport",
 )
+"""The settings that change the result of a statement, or who can log in."""
 _REFUSED_OPTION = re.compile(
     r"""row_format=compressed|key_block_size=|compression=["'](?!none|["'])|encryption=["']y""",
     re.IGNORECASE,
@@ -83,7 +92,23 @@ def check(address: Address) -> list[Finding]:
         findings = [*_binlog(source, settings), *_retention(source, settings)]
         findings += check_time_zones(source)
         findings += _name_case(source, settings[name_case.SETTING])
-        return findings + [each for each in _contents(source, settings) if each.objects]
+        return findings + [each for each in _contents(source) if each.objects]
+
+
+def check_settings(settings: Mapping[str, str], defaults: Mapping[str, str]) -> list[Finding]:
+    """Compare a source's global variables with a new cluster's, whose `defaults` replace those of
+    `PARAMETERS`.
+    """
+    differing = []
+    for name in _SETTINGS_OF_NOTE:
+        ours = defaults.get(name, PARAMETERS[name].default)
+        if PARAMETERS[name].kind == "boolean":
+            ours = "ON" if ours == "1" else "OFF"
+        elif name == "sql_mode" and ours == "0":  # RDS writes the empty list as 0
+            ours = ""
+        if settings[name] != ours:
+            differing.append(f"{name}={settings[name]} (here {ours or 'empty'})")
+    return [left_behind(OTHER_SETTINGS, differing)] if differing else []
 
 
 def _version(source: Session) -> Iterator[Finding]:
@@ -153,8 +178,8 @@ def _name_case(source: Session, value: str) -> Iterator[Finding]:
         yield note(f"table names ignore case, so the new cluster gets {name_case.SETTING}=1")
 
 
-def _contents(source: Session, settings: Mapping[str, str]) -> Iterator[Finding]:
-    """Yield findings about the source's tables, accounts and settings. The caller must ignore a
+def _contents(source: Session) -> Iterator[Finding]:
+    """Yield findings about the source's tables and accounts. The caller must ignore a
     finding whose list of objects is empty.
     """
     tables = inventory.tables(source)
@@ -183,10 +208,6 @@ def _contents(source: Session, settings: Mapping[str, str]) -> Iterator[Finding]
         sorted({definer for _, definer in inventory.definers(source)} - {*accounts.imported}),
     )
     yield left_behind("loadable functions", source.column("SELECT name FROM mysql.func"))
-    yield left_behind(
-        "settings that differ from Boreal's defaults; `boreal settings` changes them",
-        [f"{n}={settings[n]}" for n in _SETTINGS_OF_NOTE if settings[n] != PARAMETERS[n].default],
-    )
     yield note(
         "each replicated change scans a table without a primary key", source.column(_WITHOUT_KEY)
     )

@@ -12,7 +12,7 @@ from boreal.migration.mysql import address, comparison, cutover, inventory
 from boreal.migration.mysql.accounts import read_accounts
 from boreal.migration.mysql.agent import Agent
 from boreal.migration.mysql.channel import Channel
-from boreal.migration.mysql.check import check
+from boreal.migration.mysql.check import check, check_settings
 from boreal.migration.mysql.load import DEFAULT_DATABASE
 from boreal.migration.mysql.schema import Schema
 from boreal.migration.mysql.session import Session, SqlFailed, target_session
@@ -40,6 +40,11 @@ class LiveMysql:
     def check(self) -> Sequence[Finding]:
         """Inspect the server for what prevents an import or would be left behind."""
         return check(self._address)
+
+    def check_settings(self, defaults: Mapping[str, str]) -> Sequence[Finding]:
+        """Compare the server's global variables with the new cluster's defaults."""
+        with self._address.connect() as source:
+            return check_settings(inventory.variables(source), defaults)
 
     def initial_settings(self) -> Mapping[str, str]:
         """Return the `lower_case_table_names` with which names ignore case if the source's do.

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from boreal.client.control import Place
 from boreal.concurrency.waiting import wait_until
 from boreal.engines.majors import Major
 from boreal.errors import BadUsage, BorealError, Failed, NotNow, ProcessFailed, Unreachable
 from boreal.migration.comparison import report_earlier_cutover
-from boreal.migration.postgres import global_objects, live_checks
+from boreal.migration.postgres import global_objects, live_checks, server_settings
 from boreal.migration.postgres.checks import check_extension_tables
 from boreal.migration.postgres.contents import BEGIN_SNAPSHOT, copy_database, major_version, phase
 from boreal.migration.postgres.cutover import Cutover
@@ -79,6 +79,10 @@ class LivePostgres(OneShot):
             if major_version(source) >= OLDEST_VERSION:
                 findings += live_checks.check_replication(self._server, source)
         return findings
+
+    def check_settings(self, defaults: Mapping[str, str]) -> Sequence[Finding]:
+        """Compare the server's configuration with the new cluster's defaults."""
+        return server_settings.check_settings(self._first, defaults)
 
     def copy(self, job: Job) -> None:
         """Copy the database, and subscribe to its changes.

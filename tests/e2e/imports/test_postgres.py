@@ -510,6 +510,18 @@ def test_the_check_names_all_obstacles_and_changes_nothing(fleet, source, name, 
     assert name not in fleet.boreal("clusters")
 
 
+def test_the_check_compares_settings_with_the_new_clusters_defaults(fleet, name):
+    settings = {"timezone": "Etc/UTC", "intervalstyle": "iso_8601", "max_prepared_transactions": "5"}
+    with running_source(**settings) as source:
+        source.server.run("create database shop", "alter database shop set datestyle = German")
+        check = ("--from", source.url("shop"), "--check")
+        usual = findings(import_json(fleet, name, *check), "left behind")
+        like_aurora = findings(import_json(fleet, name, *check, "--like-aurora"), "left behind")
+    assert "intervalstyle=iso_8601 (here postgres)" in usual
+    assert not [word for word in ("timezone", "datestyle", "max_prepared") if word in usual]
+    assert "max_prepared_transactions=5 (here 0)" in like_aurora
+
+
 @pytest.mark.long
 def test_a_cluster_of_18_takes_what_16_lacks(fleet, name):
     with running_source(18) as source:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import cached_property
@@ -20,6 +20,7 @@ from boreal.concurrency.waiting import wait_until
 from boreal.engines import POSTGRES
 from boreal.engines.majors import Major
 from boreal.errors import BadUsage, BorealError, Failed, NotNow, Unreachable
+from boreal.migration.postgres import server_settings
 from boreal.migration.postgres.capabilities import Capabilities
 from boreal.migration.postgres.checks import relations
 from boreal.migration.postgres.contents import phase
@@ -111,6 +112,10 @@ class PhysicalPostgres:
             note("the new cluster takes no clients until --finish"),
             note("the source keeps its WAL for the import until --finish or --abort"),
         ]
+
+    def check_settings(self, defaults: Mapping[str, str]) -> Sequence[Finding]:
+        """Compare the server's configuration with the new cluster's defaults."""
+        return server_settings.check_settings(self._first, defaults)
 
     def other_databases(self) -> list[str]:
         """List the databases besides the one that the URL names, except those still as initdb made
