@@ -13,6 +13,7 @@ from typing import Final
 from sqlglot import exp
 
 from warehouse.query import (
+    char_columns,
     constants,
     datetime_input,
     operators,
@@ -23,7 +24,7 @@ from warehouse.query import (
 )
 from warehouse.query.dialect import Converted, Unrounded
 from warehouse.query.errors import ROUNDED_BY_RECURSION, StatementError, failing
-from warehouse.query.inference import TYPE, Inference, is_star
+from warehouse.query.inference import TYPE, Inference, is_star, rows_of
 from warehouse.query.padding import MEETS, TRIMMED, is_group_key, pad
 from warehouse.query.sql_types import (
     ARITHMETIC,
@@ -40,6 +41,7 @@ from warehouse.query.sql_types import (
     as_char,
     common,
     family_named,
+    of_column,
     operation,
 )
 from warehouse.replica.names import fold
@@ -55,7 +57,8 @@ _TIME_ARGUMENTS: Final = {
 }
 """The arguments that each date or time function casts, and the type family they are cast to."""
 _NO_LENGTH: Final = "the padding of a CHAR of no single length is unknown; cast it to VARCHAR"
-_STORED_CHAR: Final = TRIMMED.format("CAST({0} AS VARCHAR)")
+_NULLIF: Final = f"CASE WHEN {TRIMMED} = {TRIMMED.format('{1}')} THEN NULL ELSE {{0}} END"
+"""SQL for NULLIF of strings, which ignores trailing blanks and returns them."""
 _DOUBLE: Final = "CAST({0} AS DOUBLE)"
 _DIGITS: Final = "printf('%.15g', CAST({0} AS DOUBLE))"
 """SQL that prints a double's 15 reliable digits, so that 0.3 / 0.1 is 3 and not just below."""
@@ -180,12 +183,15 @@ class _Coercion:
     def unify(self, node: exp.Expr) -> None:
         """Convert the operands of a node that must have a common type."""
         if isinstance(node, exp.EQ) and isinstance(node.parent, exp.Update):  # an assignment
-            column = self._target(node).get(fold(node.this.name), Family.OTHER)
+            column = self._target(node).get(fold(node.this.name), SqlType())
             self._assign(node.expression, column)
             return
         if isinstance(node, exp.ColumnDef) and node.kind:
             for default in list(node.find_all(exp.DefaultColumnConstraint)):
-                self._assign(default.this, family_named(node.kind.this.name))
+                self._assign(default.this, of_column(node.kind))
+        if operation(node) == "nullif" and self._are_varchars(node.expressions):
+            _replace(node, _NULLIF.format, node.expressions)
+            return
         for operands in _compared(node):
             self._compare(operands)
         for operands in _combined(node):
@@ -240,6 +246,13 @@ class _Coercion:
     def _family(self, node: exp.Expr) -> Family:
         return self._types.type_of(node).family
 
+    def _are_varchars(self, operands: Sequence[exp.Expr]) -> bool:
+        """Whether the operands are strings or NULL, and the first is not a CHAR."""
+        kinds = list(map(self._types.type_of, operands))
+        is_text = all(x.family in (*STRINGS, Family.NULL) for x in kinds)
+        is_known = not all(x.may_be_array or x.family is Family.NULL for x in kinds)
+        return len(kinds) > 1 and is_text and is_known and kinds[0].family is not Family.CHAR
+
     def _constant(self, node: exp.Expr) -> str | None:
         if isinstance(node, exp.Placeholder):
             return self._values[node.name]
@@ -285,25 +298,32 @@ class _Coercion:
         elif family in EXACT and text and (name := parameters.number_type(text.strip())):
             _convert(node, f"CAST({{0}} AS {name})".format)
 
-    def _assign(self, value: exp.Expr, column: Family) -> None:
-        """Convert a value that is assigned to a column to the column's type family.
+    def _assign(self, value: exp.Expr, column: SqlType) -> None:
+        """Convert a value that is assigned to a column to the column's type.
 
-        A plain constant stays as it is, because ADD COLUMN takes no other default.
+        A plain constant stays a constant, because ADD COLUMN takes no other default.
         """
-        text = self._constant(value) or ""
-        if column in FLOATS:
+        text, family = self._constant(value) or "", column.family
+        is_default = isinstance(value, exp.Var | exp.Column) and fold(value.name) == "default"
+        if family in FLOATS:
             constants.convert([value], Family.DOUBLE)
-        elif column in TEMPORAL and not datetime_input.is_plain(text, column.name):
-            self._read(value, column)
-        elif column is Family.CHAR and value.is_string:
-            value.set("this", text.rstrip(" "))
-        elif column is Family.CHAR and self._family(value) in (*STRINGS, Family.OTHER):
-            is_default = isinstance(value, exp.Var | exp.Column) and fold(value.name) == "default"
-            if not is_default:
-                _convert(value, _STORED_CHAR.format)
+        elif family in TEMPORAL and not datetime_input.is_plain(text, family.name):
+            self._read(value, family)
+        elif (
+            _is_limited(column)
+            and isinstance(value, exp.Literal)
+            and (value.is_string or value.is_int)
+        ):
+            text = value.name if value.is_string else str(value.to_py())
+            value.set("this", char_columns.stored_constant(column, text))
+            value.set("is_string", True)
+        elif _is_limited(column) and not is_default and not isinstance(value, exp.Null):
+            _convert(value, partial(char_columns.stored, column))
 
     def _compare(self, operands: Sequence[exp.Expr]) -> None:
         families = set(map(self._family, operands))
+        if self._are_varchars(operands):  # trailing blanks are ignored, as for a CHAR
+            families.add(Family.CHAR)
         for operand in operands:
             family = self._family(operand)
             if family in EXACT and Family.REAL in families and not _is_listed(operand):
@@ -473,21 +493,21 @@ class _Coercion:
     def _insert(self, node: exp.Insert) -> None:
         if not node.expression:
             return
-        families = self._target(node)
+        kinds = self._target(node)
         listed = node.this.expressions if node.this else ()
-        columns = [families.get(fold(x.name), Family.OTHER) for x in listed] or [*families.values()]
+        columns = [kinds.get(fold(x.name), SqlType()) for x in listed] or [*kinds.values()]
         is_query = isinstance(node.expression, exp.Query)
-        for row in _rows(node.expression):
+        for row in rows_of(node.expression):
             for column, value in zip(columns, row, strict=False):
-                if not is_query or column is not Family.CHAR:
+                if not is_query or not _is_limited(column):
                     self._assign(value, column)
-        if is_query and Family.CHAR in columns:
-            _convert(node.expression, partial(_trim_columns, columns))
+        if is_query and any(map(_is_limited, columns)):
+            _convert(node.expression, partial(_store_columns, columns))
 
-    def _target(self, node: exp.Expr) -> dict[str, Family]:
+    def _target(self, node: exp.Expr) -> dict[str, SqlType]:
         """The columns of the table that the node's statement writes to."""
         fields = self._types.fields_of(node.root().this.find(exp.Table))
-        return {fold(each.name): each.type.family for each in fields}
+        return {fold(each.name): each.type for each in fields}
 
     def _expand_star(self, node: exp.Select) -> None:
         """Expand `*` over a join with USING, whose columns DuckDB does not put first."""
@@ -516,10 +536,14 @@ def _check_buckets(window: exp.Window) -> None:
     _replace(window, _CHECKED_BUCKETS.format, [window, values])
 
 
-def _trim_columns(columns: Sequence[Family], query: str) -> str:
-    names = {f"c{place}": family for place, family in enumerate(columns)}
-    trimmed = (f"{_STORED_CHAR.format(x)} AS {x}" for x in names if names[x] is Family.CHAR)
-    return f"SELECT * REPLACE ({', '.join(trimmed)}) FROM ({query}) q({', '.join(names)})"  # noqa: S608
+def _store_columns(columns: Sequence[SqlType], query: str) -> str:
+    names = {f"c{place}": kind for place, kind in enumerate(columns)}
+    stored = (f"{char_columns.stored(y, x)} AS {x}" for x, y in names.items() if _is_limited(y))
+    return f"SELECT * REPLACE ({', '.join(stored)}) FROM ({query}) q({', '.join(names)})"  # noqa: S608
+
+
+def _is_limited(column: SqlType) -> bool:
+    return column.family is Family.CHAR or bool(column.max_bytes)
 
 
 def _round_quotient(name: str, value: str, *places: str) -> str:
@@ -552,34 +576,16 @@ def _compared(node: exp.Expr) -> Iterator[Sequence[exp.Expr]]:
         operands = node.expressions
     elif operation(node) == "decode":
         operands = node.expressions[:1] + node.expressions[1:-1:2]
-    return zip(*(row for each in operands for row in _rows(each)), strict=False)
+    return zip(*(row for each in operands for row in rows_of(each)), strict=False)
 
 
 def _combined(node: exp.Expr) -> Iterator[Sequence[exp.Expr]]:
     """Yield the groups of operands that a node such as UNION or CASE combines into one column."""
     if isinstance(node, exp.SetOperation | exp.Values):
         if not isinstance(node.parent, exp.SetOperation | exp.Insert):
-            yield from zip(*_rows(node), strict=False)
+            yield from zip(*rows_of(node), strict=False)
     elif not isinstance(node, exp.Distinct) and (operands := alternatives(node)):
         yield operands
-
-
-def _rows(node: exp.Expr) -> Iterator[list[exp.Expr]]:
-    """Yield the expressions of each row in a value, list or query, except rows with `*`."""
-    pending = [node]
-    while pending:
-        match node := pending.pop():
-            case exp.Subquery() | exp.Paren() | exp.Any() | exp.All():
-                pending.append(node.this)
-            case exp.SetOperation():
-                pending += node.expression, node.this
-            case exp.Values() | exp.Array():
-                pending += reversed(node.expressions)
-            case exp.Select() | exp.Tuple():
-                if not any(map(is_star, node.expressions)):
-                    yield [each.unalias() for each in node.expressions]
-            case _:
-                yield [node]
 
 
 def _convert(node: exp.Expr, to_sql: Callable[[str], str]) -> None:

@@ -14,7 +14,7 @@ from typing import Final
 from sqlglot import exp
 
 from warehouse.query.errors import StatementError
-from warehouse.query.sql_types import Family, SqlType, common, declared, derive, operation
+from warehouse.query.sql_types import Family, SqlType, common, derive, of_column, operation
 from warehouse.replica.names import fold
 
 _MAX_FIELDS: Final = 10_000
@@ -76,11 +76,15 @@ class Inference:
         """The columns that a statement gives a table."""
         if node.expression:
             return self.outputs(node.expression)
-        return [Field(x.name, declared(x.kind)) for x in node.find_all(exp.ColumnDef) if x.kind]
+        return [Field(x.name, of_column(x.kind)) for x in node.find_all(exp.ColumnDef) if x.kind]
 
     def inputs(self, node: exp.Expr) -> Sequence[Field]:
         """The columns of a statement's tables, in PostgreSQL's order for `*`."""
         return self._remembered(node, self._inputs)
+
+    def of_star(self, query: exp.Select, star: exp.Expr) -> Sequence[Field]:
+        """The columns that a `*` or `table.*` in a query's select list stands for."""
+        return _visible(self.inputs(query), fold(star.text("table")))
 
     def _remembered(
         self, node: exp.Expr, find: Callable[[exp.Expr], Sequence[Field]]
@@ -116,7 +120,7 @@ class Inference:
             fields: list[Field] = []
             for item in node.expressions:
                 if is_star(item):
-                    fields += _visible(self.inputs(node), fold(item.text("table")))
+                    fields += self.of_star(node, item)
                     _bounded(fields)
                 else:
                     fields.append(Field(item.alias_or_name, self.type_of(item)))
@@ -172,6 +176,24 @@ class Inference:
 def is_star(node: exp.Expr) -> bool:
     """Whether an item of a select list is `*` or `table.*`."""
     return isinstance(node, exp.Star | exp.Column) and node.is_star
+
+
+def rows_of(node: exp.Expr) -> Iterator[list[exp.Expr]]:
+    """Yield the expressions of each row in a value, list or query, except rows with `*`."""
+    pending = [node]
+    while pending:
+        match node := pending.pop():
+            case exp.Subquery() | exp.Paren() | exp.Any() | exp.All():
+                pending.append(node.this)
+            case exp.SetOperation():
+                pending += node.expression, node.this
+            case exp.Values() | exp.Array():
+                pending += reversed(node.expressions)
+            case exp.Select() | exp.Tuple():
+                if not any(map(is_star, node.expressions)):
+                    yield [each.unalias() for each in node.expressions]
+            case _:
+                yield [node]
 
 
 def scopes(node: exp.Expr) -> Iterator[tuple[exp.Expr, exp.Expr]]:

@@ -42,7 +42,7 @@ def pad(node: exp.Expr, types: Inference) -> bool:
     kind = types.type_of(node)
     choice = node.unnest()
     if kind.length:
-        _wrap(node, _padded(kind.length))
+        wrap(node, _padded(kind.length))
     elif _is_trimmed(node):
         node.replace(node.expressions[0])
     elif kind.family is Family.CHAR and operation(choice) in CHOICES:
@@ -50,7 +50,7 @@ def pad(node: exp.Expr, types: Inference) -> bool:
         return all(is_known)
     elif kind.other_length:
         sql = f"CASE WHEN {_among(kind.constants)} THEN {{0}} ELSE {_padded(kind.other_length)} END"
-        _wrap(node, sql).meta[_SPARES] = kind.constants
+        wrap(node, sql).meta[_SPARES] = kind.constants
     elif kind.family is Family.CHAR:
         refuse_mixed([kind])
         return False
@@ -68,7 +68,7 @@ def pad_result(query: exp.Expr, types: Inference) -> exp.Expr:
     for node in list(query.walk()) if spared else ():
         if ambiguous := spared.intersection(node.meta.get(MEETS, ())):
             sql = f"CASE WHEN {_among(ambiguous)} THEN {failing(_UNKNOWN, '{0}')} ELSE {{0}} END"
-            _wrap(node, sql)
+            wrap(node, sql)
     return query
 
 
@@ -87,7 +87,8 @@ def _among(constants: Iterable[str]) -> str:
     return "({0}) IN (" + listed.replace("{", "{{").replace("}", "}}") + ")"
 
 
-def _wrap(node: exp.Expr, template: str) -> Converted:
+def wrap(node: exp.Expr, template: str) -> Converted:
+    """Replace a node by an SQL template around it, of the same type and name."""
     wrapped = _sql(template)
     wrapped.meta[TYPE] = node.meta[TYPE]
     is_named = isinstance(node, exp.Column) and isinstance(node.parent, exp.Select)
@@ -139,7 +140,7 @@ def _needs_star(query: exp.Select, places: Sequence[int], types: Inference) -> b
     if not any(map(is_star, query.expressions)):
         return False
     listed = sum(_varies(types.type_of(each)) for each in query.expressions)
-    has_positions = any(each.is_int for each in _keys(query))
+    has_positions = any(each.is_int for each in keys_of(query))
     return listed < len(places) or has_positions or bool(query.args.get("distinct"))
 
 
@@ -190,8 +191,8 @@ def _select(query: exp.Select, places: Sequence[int], types: Inference) -> None:
         item.replace(exp.Alias(this=value, alias=exp.to_identifier(item.alias_or_name)))
 
 
-def _keys(
-    query: exp.Select, clauses: Sequence[str] = ("order", "distinct", "group")
+def keys_of(
+    query: exp.Expr, clauses: Sequence[str] = ("order", "distinct", "group")
 ) -> list[exp.Expr]:
     """What a query sorts or groups by."""
     lists = (exp.Order, exp.Ordered, exp.Distinct, exp.Group, exp.Tuple, exp.Paren)
@@ -205,12 +206,12 @@ def _references(query: exp.Select, item: exp.Expr, place: int, types: Inference)
     """Return the nodes that refer to an item of the select list by its position or name."""
     name = fold(item.alias_or_name)
     if any(fold(each.name) in (name, "") for each in types.inputs(query)):  # it hides the alias
-        used = _keys(query, ("order", "distinct"))
+        used = keys_of(query, ("order", "distinct"))
     else:
         used = [each for each in query.find_all(exp.Column) if each.parent_select is query]
     return [
         *(x for x in used if isinstance(x, exp.Column) and not x.table and fold(x.name) == name),
-        *(each for each in _keys(query) if each == exp.convert(place + 1)),
+        *(each for each in keys_of(query) if each == exp.convert(place + 1)),
     ]
 
 
@@ -220,22 +221,22 @@ def _grouped(node: exp.Expr, query: exp.Select) -> list[exp.Expr]:
     """
     if operation(node := node.unnest()) not in CHOICES:
         return []
-    if _outline(node) in map(_outline, _keys(query, ["group"])):
+    if outline(node) in map(outline, keys_of(query, ["group"])):
         return [node]
     return [found for each in alternatives(node) for found in _grouped(each, query)]
 
 
 def is_group_key(node: exp.Expr, query: exp.Select) -> bool:
     """Whether the query may group by the expression, also by its position or name."""
-    keys = _keys(query, ["group"])
+    keys = keys_of(query, ["group"])
     names = {fold(each.name) for each in keys if isinstance(each, exp.Column | exp.Literal)}
     for number, item in enumerate(query.expressions, 1):
         if names & {str(number), fold(item.alias)}:
             keys.append(item.unalias())
-    return _outline(node) in map(_outline, keys)
+    return outline(node) in map(outline, keys)
 
 
-def _outline(node: exp.Expr) -> list[str]:
+def outline(node: exp.Expr) -> list[str]:
     """Return a normalized form of an expression, which ignores qualifiers, case and parentheses."""
     parts = (x for x in node.dfs() if not isinstance(x, exp.Identifier | exp.Paren))
     return [fold(x.name) if isinstance(x, exp.Column) else operation(x) for x in parts]

@@ -48,6 +48,8 @@ class SqlType:
     family: Family = Family.OTHER
     length: int = 0
     """The length that a CHAR is padded to; 0 if it differs between values."""
+    max_bytes: int = 0
+    """The declared size of a VARCHAR, which a column enforces; 0 if it has none."""
     places: int | None = None
     """The decimal places that ROUND or TRUNC has given a decimal."""
     is_mixed: bool = False
@@ -86,7 +88,8 @@ _RESULTS: Final = _by_word(
     {
         Family.TEXT: """btrim chr groupconcat json_extract_path_text left lower lpad
             ltrim md5 regexp_replace regexp_substr repeat replace reverse right rpad rtrim
-            split_part substr substring to_char translate trim upper""",
+            split_part substr substring to_char translate trim upper concat_ws hex listagg
+            json_extract_array_element_text json_extract_string replicate sha1 strftime""",
         Family.INTEGER: """ascii bitwiseand bitwiseleftshift bitwisenot bitwiseor bitwiserightshift
             char_length charindex count date_diff datediff dense_rank extract len length ntile
             octet_length rank regexp_count row_number strpos strposition""",
@@ -114,6 +117,8 @@ _TRANSPARENT: Final = (
     *(exp.IgnoreNulls, exp.RespectNulls),
 )
 ARITHMETIC: Final = (exp.Add, exp.Sub, exp.Mul, exp.Div, exp.Mod)
+_DEFAULT_VARCHAR_BYTES: Final = 256
+_MAX_VARCHAR_BYTES: Final = 65535
 UNTYPED: Final = "untyped"
 """The `meta` key that marks a cast which `parameters` added to a string.
 
@@ -256,12 +261,21 @@ def _fractional(family: Family) -> Family:
 
 
 def declared(node: exp.DataType) -> SqlType:
-    """The type that a cast or a column's definition names."""
+    """The type that a cast names."""
     family = family_named(node.this.name)
     default = "0" if node.this is exp.DType.BPCHAR else "1"
     length = node.expressions[0].name if node.expressions else default
-    is_padded = family is Family.CHAR and length.isdecimal() and len(length) < 6
-    return SqlType(family, int(length) if is_padded else 0)
+    size = int(length) if length.isdecimal() and len(length) < 6 else 0
+    if family is Family.TEXT and node.expressions:
+        return SqlType(family, max_bytes=size or _MAX_VARCHAR_BYTES)
+    return SqlType(family, size if family is Family.CHAR else 0)
+
+
+def of_column(node: exp.DataType) -> SqlType:
+    """The type of a column that is defined with `node`, in which a VARCHAR always has a size."""
+    kind = declared(node)
+    is_unsized = kind.family is Family.TEXT and not kind.max_bytes
+    return replace(kind, max_bytes=_DEFAULT_VARCHAR_BYTES) if is_unsized else kind
 
 
 def _computed(node: exp.Expr, type_of: Callable[[exp.Expr], SqlType]) -> Family:

@@ -10,7 +10,16 @@ from typing import Final
 from sqlglot import exp
 from sqlglot.tokenizer_core import TokenType
 
-from warehouse.query import coercion, correlation, dialect, formulas, padding, parameters, parser
+from warehouse.query import (
+    coercion,
+    correlation,
+    dialect,
+    formulas,
+    padding,
+    parameters,
+    parser,
+    trailing_blanks,
+)
 from warehouse.query.databases import DEFAULT_SCHEMA
 from warehouse.query.errors import StatementError
 from warehouse.query.inference import Field, FieldsOf, Inference
@@ -67,8 +76,9 @@ class Translated:
 
         Call this only once. Raises StatementError.
         """
-        types = Inference(self.tree, fields_of)
         try:
+            trailing_blanks.expand_stars(self.tree, fields_of)
+            types = Inference(self.tree, fields_of)
             if self.outcome is Outcome.ROWS:
                 formulas.add_columns(self.tree, types)
             coercion.apply(self.tree, types, values)
@@ -77,7 +87,7 @@ class Translated:
                 padding.refuse_mixed(each.type for each in fields)
             else:
                 fields = types.outputs(self.tree)
-            tree = padding.pad_result(self.tree, types)
+            tree = trailing_blanks.ignore(padding.pad_result(self.tree, types), fields_of)
             correlation.add_checks(tree)
             return dialect.generate(tree), fields
         except RecursionError:
