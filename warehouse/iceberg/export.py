@@ -28,10 +28,11 @@ _log = logs.Log()
 
 Describe = Callable[[Mapping[str, str]], tuple[Position, Collection[tuple[str, str]]] | None]
 """A function that decodes `Target.state` into the source position and the (schema, name) of every
-included table, whatever its state. It returns None while those are not known.
+table that is synced or being copied. It returns None while those are not known.
 """
 
-_OF_ONE_TABLE: Final = (Unrepresentable, NotOurs, NewerFormat, CorruptData, Internal)
+_NOT_WRITABLE: Final = (NotOurs, NewerFormat)
+_OF_ONE_TABLE: Final = (Unrepresentable, CorruptData, Internal, *_NOT_WRITABLE)
 _TOO_WIDE: Final = (
     "its rows are too large to be sorted in the export's memory. Exclude it in the data filter"
 )
@@ -130,10 +131,12 @@ class Exporter:
                 continue
             try:
                 self._export(reading, stored, backlog, summary)
-            except _OF_ONE_TABLE as error:
+            except _NOT_WRITABLE as error:
                 self._set_failure(key, error.message)
+            except _OF_ONE_TABLE as error:
+                self._withdraw(stored, error.message)
             except OutOfMemory:
-                self._set_failure(key, _TOO_WIDE)
+                self._withdraw(stored, _TOO_WIDE)
                 too_wide.add(key)
                 return False
             else:
@@ -172,10 +175,18 @@ class Exporter:
             self._on_progress()
         self._expiry_ms[directory] = target.next_expiry_ms or math.inf
 
+    def _withdraw(self, stored: StoredTable, reason: str) -> None:
+        """Fail a table and delete it from the store.
+
+        Readers see no status of Boreal's, and would take its last snapshot for the present rows.
+        """
+        self._retire(self._directory(stored.table.schema, stored.table.name), keep=False)
+        self._set_failure(stored.table.id, reason)
+
     def _retire(self, directory: str, *, keep: bool) -> None:
         """Delete an Iceberg table that is not being exported, or with `keep` only clean it up.
 
-        A table that has failed or is being copied keeps its last snapshot.
+        A table that is being copied keeps its last snapshot. One that has failed does not.
         """
         try:
             if not keep:

@@ -229,7 +229,7 @@ class IcebergTransaction:
     def drop(self, table: TableId) -> None:
         """Drop a staged table.
 
-        Its Iceberg table is deleted only once the source has none of that name.
+        Its Iceberg table is deleted only once no table of that name is synced or being copied.
         """
         self._staged.drop(table)
 

@@ -71,11 +71,12 @@ def decode(state: Mapping[str, str]) -> tuple[Progress, dict[TableId, Entry]]:
 
 
 def describe(state: Mapping[str, str]) -> tuple[Position, list[tuple[str, str]]] | None:
-    """Decode a target's state into the source position and the (schema, name) of its tables; None
-    if it has no position.
+    """Decode a target's state into the source position and the (schema, name) of the tables that
+    are synced or being copied; None if it has no position.
     """
     progress, entries = decode(state)
-    tables = [each.table for each in entries.values() if each.state is not TableState.DELETED]
+    gone = (TableState.DELETED, TableState.FAILED)
+    tables = [each.table for each in entries.values() if each.state not in gone]
     names = [(each.schema, each.name) for each in tables]
     return (progress.position, names) if progress.position else None
 

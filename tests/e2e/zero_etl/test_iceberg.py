@@ -59,4 +59,8 @@ def test_changes_ddl_and_a_kill(fleet, account, postgres, tmp_path):
         postgres.query("alter table terms rename to contracts")
         wait_for(tables / "contracts", [(1, None, "1 mon 25:00:00")])
         until(lambda: not (tables / "terms").exists(), "the removal of the former name")
+
+        postgres.query("alter table contracts drop constraint terms_pkey; delete from contracts")
+        until(lambda: not (tables / "contracts").exists(), "the removal of the failed table")
+        assert integration.tables()["contracts"][0] == "Failed"
     assert opened(tables / "accounts")

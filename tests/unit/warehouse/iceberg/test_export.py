@@ -408,6 +408,20 @@ def test_infinity_fails_its_table_alone_until_it_is_gone(stream, kind, value):
     assert rows_of(stream.exported(of)) == [(1, None, [])]
 
 
+def test_a_table_that_cannot_be_exported_serves_no_rows_until_it_can(stream):
+    of = table("dates", Kind.INTEGER, Kind.DATE)
+    stream.copy(of, [("1", None), ("2", None)])
+    stream.exported(of)
+    stream.apply(of, (("1",), None), (("2",), ("2", "infinity")))
+    for _ in range(2):
+        stream.exporter.export()
+        assert of.id in stream.exporter.failed
+        with pytest.raises(FileNotFoundError):
+            opened(stream.root, of)
+    stream.apply(of, (("2",), ("2", None)))
+    assert rows_of(stream.exported(of)) == [(2, None)]
+
+
 def test_a_table_that_exceeds_the_memory_fails_alone(stream):
     stream.copy(OTHER, [(str(n), f"{n:020000}") for n in range(2000)])
     stream.copy(ITEMS, [("1", "one")])
