@@ -47,6 +47,8 @@ class Channel:
             user=address.user,
             password=address.password,
             tls=bool(source.rows("SHOW STATUS LIKE 'Ssl_cipher'")[0][1]),
+            authorities=address.authorities(),
+            verifies_host=address.verifies_host,
             transactions=position.gtids if gtid_mode == "ON" else None,
             log_file=position.file,
             log_offset=position.offset,

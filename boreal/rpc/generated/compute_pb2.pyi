@@ -494,6 +494,8 @@ class ImportSource(_message.Message):
     TRANSACTIONS_FIELD_NUMBER: _builtins.int
     LOG_FILE_FIELD_NUMBER: _builtins.int
     LOG_OFFSET_FIELD_NUMBER: _builtins.int
+    AUTHORITIES_FIELD_NUMBER: _builtins.int
+    VERIFIES_HOST_FIELD_NUMBER: _builtins.int
     host: _builtins.str
     port: _builtins.int
     user: _builtins.str
@@ -505,6 +507,10 @@ class ImportSource(_message.Message):
     """
     log_file: _builtins.str
     log_offset: _builtins.int
+    authorities: _builtins.str
+    """PEM certificates, one of which must have signed the source's; or empty"""
+    verifies_host: _builtins.bool
+    """whether the source's certificate must also name `host`"""
     def __init__(
         self,
         *,
@@ -516,10 +522,12 @@ class ImportSource(_message.Message):
         transactions: _builtins.str | None = ...,
         log_file: _builtins.str = ...,
         log_offset: _builtins.int = ...,
+        authorities: _builtins.str = ...,
+        verifies_host: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_transactions", b"_transactions", "transactions", b"transactions"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_transactions", b"_transactions", "host", b"host", "log_file", b"log_file", "log_offset", b"log_offset", "password", b"password", "port", b"port", "tls", b"tls", "transactions", b"transactions", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_transactions", b"_transactions", "authorities", b"authorities", "host", b"host", "log_file", b"log_file", "log_offset", b"log_offset", "password", b"password", "port", b"port", "tls", b"tls", "transactions", b"transactions", "user", b"user", "verifies_host", b"verifies_host"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__transactions: _TypeAlias = _typing.Literal["transactions"]  # noqa: Y015
     _WhichOneofArgType__transactions: _TypeAlias = _typing.Literal["_transactions", b"_transactions"]  # noqa: Y015
@@ -553,21 +561,25 @@ class ImportChannel(_message.Message):
     STATE_FIELD_NUMBER: _builtins.int
     PROBLEM_FIELD_NUMBER: _builtins.int
     HAZARD_FIELD_NUMBER: _builtins.int
+    KNOWS_AUTHORITIES_FIELD_NUMBER: _builtins.int
     state: Global___ImportChannel.State.ValueType
     problem: _builtins.str
     """why the writer could not resume it"""
     hazard: _builtins.str
     """the last statement since it was resumed whose result may differ here"""
+    knows_authorities: _builtins.bool
+    """false from a release that ignores `ImportSource.authorities`"""
     def __init__(
         self,
         *,
         state: Global___ImportChannel.State.ValueType = ...,
         problem: _builtins.str = ...,
         hazard: _builtins.str = ...,
+        knows_authorities: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["hazard", b"hazard", "problem", b"problem", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["hazard", b"hazard", "knows_authorities", b"knows_authorities", "problem", b"problem", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

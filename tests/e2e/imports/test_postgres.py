@@ -511,7 +511,11 @@ def test_the_check_names_all_obstacles_and_changes_nothing(fleet, source, name, 
 
 
 def test_the_check_compares_settings_with_the_new_clusters_defaults(fleet, name):
-    settings = {"timezone": "Etc/UTC", "intervalstyle": "iso_8601", "max_prepared_transactions": "5"}
+    settings = {
+        "timezone": "Etc/UTC",
+        "intervalstyle": "iso_8601",
+        "max_prepared_transactions": "5",
+    }
     with running_source(**settings) as source:
         source.server.run("create database shop", "alter database shop set datestyle = German")
         check = ("--from", source.url("shop"), "--check")

@@ -141,7 +141,11 @@ def test_an_address_shows_no_password():
     parsed = address.parse("mysql://a%40b:s3cret%2F@[::1]/?ssl-mode=required")
     assert (parsed.user, parsed.password) == ("a@b", "s3cret/")
     assert str(parsed) == "mysql://a%40b@[::1]:3306?ssl-mode=REQUIRED"
-    for rest in ("/x@h", "#@h", "@h:x", "@h/db", "@h?a=b", "@h?ssl-mode=VERIFY_CA", "@["):
+    verifying = address.parse("mysql://u@h?ssl-ca=/a%20%26.pem")
+    assert (verifying.ssl_mode, verifying.ssl_ca) == ("VERIFY_CA", "/a &.pem")
+    assert address.parse(str(verifying)) == verifying
+    tls = ("@h?ssl-mode=VERIFY_CA", "@h?ssl-mode=REQUIRED&ssl-ca=/a.pem", "@h?ssl-ca=a.pem")
+    for rest in ("/x@h", "#@h", "@h:x", "@h/db", "@h?a=b", "@[", *tls):
         with pytest.raises(BadUsage) as refusal:
             address.parse(f"mysql://u:s3cret{rest}")
         assert "s3cret" not in str(refusal.value)

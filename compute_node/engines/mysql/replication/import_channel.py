@@ -28,7 +28,7 @@ from compute_node.engines import blue_green
 from compute_node.engines.mysql import plugin
 from compute_node.engines.mysql.replication import replay_gate, source_password
 from compute_node.engines.mysql.replication.source_password import SOURCE_TABLE
-from compute_node.engines.mysql.server.configuration import data_directory
+from compute_node.engines.mysql.server.configuration import data_directory, write_for
 from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.engines.mysql.server.session import Session
 from compute_node.lease import FileOwner
@@ -39,17 +39,20 @@ _FOLLOWING: Final = compute_pb2.ImportChannel.FOLLOWING
 _SUSPENDED: Final = compute_pb2.ImportChannel.SUSPENDED
 
 _CREATE_TABLE: Final = f"""CREATE TABLE mysql.{SOURCE_TABLE}
-    (server_uuid CHAR(36) PRIMARY KEY, password BLOB NOT NULL) TABLESPACE innodb_file_per_table"""
-"""Creates the table for the source's encrypted password.
+    (server_uuid CHAR(36) PRIMARY KEY, password BLOB NOT NULL, authorities MEDIUMBLOB NOT NULL)
+    TABLESPACE innodb_file_per_table"""
+"""Creates the table for the source's encrypted password, and for its certificate authorities.
 
 The table's own file is deleted with it, whereas a deleted row would stay in a page.
 """
 _CHANNEL: Final = f"""
-    SELECT server_uuid, password, user_name, enabled_auto_position, privilege_checks_username
+    SELECT server_uuid, password, user_name, enabled_auto_position, privilege_checks_username,
+        ssl_ca <> ''
     FROM mysql.{SOURCE_TABLE}, mysql.slave_master_info
     JOIN mysql.slave_relay_log_info USING (channel_name) WHERE server_uuid = @@server_uuid"""  # noqa: S608
 _SET_UP: Final = """CHANGE REPLICATION SOURCE TO SOURCE_HOST = %s, SOURCE_PORT = %s,
-    SOURCE_USER = %s, SOURCE_SSL = %s, GET_SOURCE_PUBLIC_KEY = 1, SOURCE_CONNECT_RETRY = 1,
+    SOURCE_USER = %s, SOURCE_SSL = %s, SOURCE_SSL_CA = %s, SOURCE_SSL_VERIFY_SERVER_CERT = %s,
+    GET_SOURCE_PUBLIC_KEY = 1, SOURCE_CONNECT_RETRY = 1,
     SOURCE_RETRY_COUNT = 0, SOURCE_HEARTBEAT_PERIOD = 5, REQUIRE_ROW_FORMAT = 1,
     REQUIRE_TABLE_PRIMARY_KEY_CHECK = OFF"""
 _BY_GTID: Final = "SOURCE_AUTO_POSITION = 1, GTID_ONLY = 1"
@@ -71,6 +74,7 @@ _CREATE_APPLIER: Final = (
     f"REVOKE {_CHANGES} ON sys.* FROM {_APPLIER}",
     f"CHANGE REPLICATION SOURCE TO PRIVILEGE_CHECKS_USER = {_APPLIER}",
 )
+_AUTHORITIES_FILE: Final = "import-authorities.pem"
 _WORKERS: Final = 8
 _LOCK_WAIT_S: Final = 20
 
@@ -137,24 +141,24 @@ class ImportChannel:
                 try:
                     with mysqld.own_session() as session:
                         await session.execute("SET lock_wait_timeout = %s", (_LOCK_WAIT_S,))
-                        await self._act(session, request)
+                        await self._act(mysqld, session, request)
                 except pymysql.Error as error:
                     raise Failed(f"the import's channel cannot be changed: {error}") from None
                 self._problem = ""
             return compute_pb2.ImportChannel(
-                state=self._state, problem=self._problem, hazard=self.hazard
+                state=self._state, problem=self._problem, hazard=self.hazard, knows_authorities=True
             )
 
-    async def _act(self, session: Session, request: ControlImportRequest) -> None:
+    async def _act(self, mysqld: Mysqld, session: Session, request: ControlImportRequest) -> None:
         if request.action == request.START:
-            await self._start(session, request.source)
+            await self._start(mysqld, session, request.source)
         elif not self.exists:
             return
         elif request.action == request.RESUME:
-            await self._resume(session)
+            await self._resume(mysqld, session)
         elif request.action == request.CATCH_UP:
             self._become(_SUSPENDED)
-            await self._resume(session, until=request.source)
+            await self._resume(mysqld, session, until=request.source)
         elif request.action == request.SUSPEND:
             await self._suspend(session)
         elif request.action == request.REMOVE:
@@ -162,7 +166,7 @@ class ImportChannel:
         else:
             raise MalformedRequest(f"there is no action {request.action} for an import")
 
-    async def _start(self, session: Session, source: ImportSource) -> None:
+    async def _start(self, mysqld: Mysqld, session: Session, source: ImportSource) -> None:
         if self.exists:
             raise BadUsage("this cluster follows a source already")
         await session.execute(_CREATE_TABLE)
@@ -172,23 +176,27 @@ class ImportChannel:
             ((uuid,),) = await session.execute("SELECT @@server_uuid")
             sealed = source_password.encrypt(source.password, self._config.master_password, uuid)
             await session.execute("SET sql_log_bin = OFF")
-            insert = f"INSERT INTO mysql.{SOURCE_TABLE} VALUES (%s, UNHEX(%s))"  # noqa: S608
-            await session.execute(insert, (uuid, sealed.hex()))
+            insert = f"INSERT INTO mysql.{SOURCE_TABLE} VALUES (%s, UNHEX(%s), %s)"  # noqa: S608
+            await session.execute(insert, (uuid, sealed.hex(), source.authorities))
             await session.execute("SET sql_log_bin = ON")
-            await self._resume(session)
+            await self._resume(mysqld, session)
         except (pymysql.Error, Failed):
             await self._remove(session)
             raise
 
-    async def _resume(self, session: Session, until: ImportSource | None = None) -> None:
+    async def _resume(
+        self, mysqld: Mysqld, session: Session, until: ImportSource | None = None
+    ) -> None:
         if self._state == _FOLLOWING and not await session.execute(_STOPPED_THREADS):
             return
         channel = await session.execute(_CHANNEL)
         if not channel:  # a branch or a restore of that volume, or an interrupted start or removal
             await self._remove(session)
             return
-        ((uuid, sealed, user, by_gtid, applier),) = channel
+        ((uuid, sealed, user, by_gtid, applier, verifies),) = channel
         await session.execute("STOP REPLICA")
+        if verifies:  # an earlier release's channel never does, and its table lacks the column
+            await self._provide_authorities(mysqld, session)
         self._is_green, self.hazard = user == blue_green.NAME, ""
         if not applier:
             for statement in ("SET GLOBAL super_read_only = OFF", *_CREATE_APPLIER):
@@ -214,6 +222,13 @@ class ImportChannel:
         start = f"START REPLICA {clause} USER = %s PASSWORD = %s"
         await session.execute(start, (*position, user, password))
         self._become(_FOLLOWING if until is None else _SUSPENDED)
+
+    async def _provide_authorities(self, mysqld: Mysqld, session: Session) -> None:
+        """Write the source's certificate authorities to a file, and give that to the channel."""
+        ((authorities,),) = await session.execute(f"SELECT authorities FROM mysql.{SOURCE_TABLE}")  # noqa: S608
+        path = self._config.run_dir / _AUTHORITIES_FILE
+        write_for(mysqld.binaries, path, authorities)
+        await session.execute("CHANGE REPLICATION SOURCE TO SOURCE_SSL_CA = %s", (str(path),))
 
     async def _suspend(self, session: Session) -> None:
         self._become(_SUSPENDED)
@@ -246,7 +261,9 @@ def _until_clause(until: ImportSource | None) -> tuple[str, tuple[str | int, ...
 
 
 async def _set_up(session: Session, source: ImportSource) -> None:
-    login = (source.host, source.port, source.user, int(source.tls))
+    # Each resumption replaces the file's name by its path on that instance.
+    verification = (_AUTHORITIES_FILE if source.authorities else "", int(source.verifies_host))
+    login = (source.host, source.port, source.user, int(source.tls), *verification)
     if not source.HasField("transactions"):
         position = (source.log_file, source.log_offset)
         await session.execute(f"{_SET_UP}, {_BY_OFFSET}", (*login, *position))

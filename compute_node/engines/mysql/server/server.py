@@ -47,6 +47,7 @@ class Mysqld:
         `config`.
         """
         self._config = config
+        self.binaries = binaries
         self.writer = writer
         self.started_with = config.settings
         """The user settings with which the server started. Read only."""
