@@ -25,6 +25,7 @@ from boreal.rpc.edge import listen, make_server, stop_server
 from boreal.rpc.generated import aws_tunnel_pb2_grpc, compute_pb2_grpc, logins_pb2_grpc
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
+from boreal.system.files import make_public_directory
 from boreal.system.takeover import allow_takeover
 from boreal.types import InstanceName
 from compute_node.agent import Agent
@@ -49,7 +50,7 @@ async def serve(config: ComputeConfig, engine_class: type[Engine]) -> bool:
     if config.follow_power:
         async with served(config.host, config.metrics_port, list, about=about, ready=lambda: False):
             await await_start(config)
-    config.data_dir.mkdir(parents=True, exist_ok=True)
+    make_public_directory(config.data_dir)
     if config.encrypted_storage:
         instance_cache.mark_encrypted(config.data_dir)
     engine = engine_class(config)

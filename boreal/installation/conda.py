@@ -8,6 +8,7 @@ import json
 import os
 import re
 import shutil
+import stat
 from collections.abc import Coroutine, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from fnmatch import fnmatch
@@ -23,6 +24,7 @@ from boreal.concurrency import locks
 from boreal.errors import BadUsage, CorruptData
 from boreal.installation import conda_lock
 from boreal.system import cached_files
+from boreal.system.files import make_public_directory
 
 CHANNEL_VARIABLE = "BOREAL_CONDA_CHANNEL"
 """The environment variable for the URL or directory of a mirror of conda-forge."""
@@ -73,7 +75,7 @@ def install(
     console = Console(stderr=True, markup=False, highlight=False, soft_wrap=True)
     scratch = prefix.with_name(f"{prefix.name}.partial")
     try:
-        prefix.parent.mkdir(parents=True, exist_ok=True)
+        make_public_directory(prefix.parent)
         with locks.held(
             prefix.with_name(f"{prefix.name}.lock"),
             within_s=_TIMEOUT_S,
@@ -197,6 +199,9 @@ def _publish(staged: Path, prefix: Path, unused: Sequence[str]) -> None:
         fields = json.loads(record.read_bytes())
         urls = {name: without_credentials(fields.get(name) or "") for name in ("url", "channel")}
         record.write_text(json.dumps(fields | urls))
+    for path in (staged, *staged.rglob("*")):  # the servers' account runs them, whatever the umask
+        if not path.is_symlink():
+            path.chmod(0o755 if path.stat().st_mode & stat.S_IXUSR else 0o644)
     os.sync()  # after a power loss, `prefix` must not exist with empty files
     if prefix.exists():
         prefix.rename(staged.with_name("damaged"))

@@ -30,7 +30,7 @@ from boreal.names import (
     is_storage_node,
 )
 from boreal.security.salted_password import salted
-from boreal.system.files import make_directory, write_atomic
+from boreal.system.files import make_public_directory, write_atomic
 from boreal.types import InstanceName
 
 POSTGRES_PORT = 54320
@@ -419,8 +419,7 @@ def prepare_directory(data_dir: Path) -> None:
             "take its path for two; choose another --data-dir"
         )
     try:
-        if not data_dir.is_dir():
-            make_directory(data_dir, 0o755)  # what is secret inside is closed by itself
+        make_public_directory(data_dir)  # what is secret inside is closed by itself
     except OSError as error:
         raise BadUsage(
             f"cannot make {data_dir}: {error.strerror}; choose another --data-dir"

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from boreal.errors import BadUsage
-from boreal.system.files import make_directory, write_atomic
+from boreal.system.files import make_public_directory, write_atomic
 from boreal.system.memory import memory_limit_bytes
 
 _FILE: Final = "size.json"
@@ -64,5 +64,5 @@ def size_or_machine(instance_dir: Path) -> Size:
 
 def write_size(instance_dir: Path, size: Size) -> None:
     """Store the CPU and memory limits of an instance, which need not have started yet."""
-    make_directory(instance_dir, 0o755)  # PostgreSQL's account must get in
+    make_public_directory(instance_dir)
     write_atomic(instance_dir / _FILE, json.dumps(asdict(size)) + "\n")

@@ -15,6 +15,7 @@ from boreal.operations.pausing import resumed
 from boreal.operations.prepare import former
 from boreal.operations.up_options import UpOptions
 from boreal.rpc.generated import control_pb2
+from boreal.system.files import make_public_directory
 
 
 async def change(
@@ -50,5 +51,5 @@ def validate_settings(options: UpOptions) -> None:
     lookup(engine).settings.admit(options.settings)
     if engine == POSTGRES:
         engine_dir = options.data_dir / ENGINE
-        engine_dir.mkdir(exist_ok=True)
+        make_public_directory(engine_dir)
         check(find_binaries(engine_dir, first_postgres(options, before)), options.settings)

@@ -18,6 +18,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from boreal.system.files import make_public_directory
+
 _STAMP = ".verified"
 
 
@@ -76,7 +78,7 @@ def ensure_copy(path: Path, source: Path, *, keep_links: bool = False) -> None:
     if not source.is_dir():
         ensure_file(path, source.read_bytes(), executable=os.access(source, os.X_OK))
         return
-    _ensure_directory(path)
+    make_public_directory(path)
     for child in source.iterdir():
         if keep_links and child.is_symlink():
             ensure_link(path / child.name, child.readlink())
@@ -84,17 +86,10 @@ def ensure_copy(path: Path, source: Path, *, keep_links: bool = False) -> None:
             ensure_copy(path / child.name, child, keep_links=keep_links)
 
 
-def _ensure_directory(path: Path) -> None:
-    if not path.is_dir():
-        _ensure_directory(path.parent)
-        path.mkdir(exist_ok=True)
-        path.chmod(0o755)  # whatever the umask
-
-
 @contextmanager
 def _replacement(path: Path) -> Iterator[Path]:
     """Yield an unused name, and then rename that file to `path`."""
-    _ensure_directory(path.parent)
+    make_public_directory(path.parent)
     draft = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
     try:
         yield draft

@@ -56,6 +56,17 @@ def make_directory(directory: Path, mode: int | None = None) -> None:
         sync_directory(directory.parent)
 
 
+def make_public_directory(directory: Path) -> None:
+    """Make a directory and its missing parents so that every account can enter them, whatever the
+    umask.
+
+    Under root the database servers have an account of their own, which must reach its files.
+    """
+    if not directory.is_dir():
+        make_public_directory(directory.parent)
+        make_directory(directory, 0o755)
+
+
 def make_private_directory(directory: Path) -> bool:
     """Make a directory, or close an existing one, so that other accounts reach nothing below it.
 

@@ -19,7 +19,7 @@ from boreal.local.cluster import ClusterConfig
 from boreal.local.fleet import ENGINE
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import EngineBuild
-from boreal.system.files import write_atomic
+from boreal.system.files import make_public_directory, write_atomic
 from control_plane.runtime.builds import Builds, Default
 
 _MOST_ADDED: Final = 50
@@ -115,7 +115,7 @@ class LocalBuilds(Builds):
         return default is not None and default.build.source == build.source
 
     def _save(self, added: list[EngineBuild]) -> None:
-        self._engine_dir.mkdir(exist_ok=True)
+        make_public_directory(self._engine_dir)
         text = json.dumps([json_format.MessageToDict(each) for each in added], indent=2)
         write_atomic(self._file, text + "\n")
         self._added = added

@@ -23,6 +23,7 @@ from boreal.engines.postgres.extensions import POLICIES
 from boreal.engines.versions import is_version
 from boreal.errors import BadUsage
 from boreal.system import cached_files
+from boreal.system.files import make_public_directory
 
 DEFAULTS_VARIABLE: Final = "BOREAL_DEFAULT_BUILDS"
 """The environment variable that lists default builds, separated by spaces. Each is the default of
@@ -127,7 +128,7 @@ def _read(engine_dir: Path) -> _Choices:
 
 @contextmanager
 def _editing(engine_dir: Path) -> Iterator[_Choices]:
-    engine_dir.mkdir(exist_ok=True)
+    make_public_directory(engine_dir)
     busy = BadUsage("another command is changing the fleet's builds; try again")
     with locks.held(engine_dir / "choices.lock", within_s=_LOCK_S, otherwise=lambda _: busy):
         yield (choices := _read(engine_dir))

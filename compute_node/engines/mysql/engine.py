@@ -13,6 +13,7 @@ from boreal.engines.mysql.installation import resolve
 from boreal.model import name_case
 from boreal.model.instance_cache import mark_encrypted
 from boreal.rpc.generated import compute_pb2
+from boreal.system.files import make_public_directory
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig, Settings
 from compute_node.engines import Engine, Instance, InstanceSpec
@@ -35,7 +36,7 @@ class MysqlEngine(Engine):
 
     def __init__(self, config: ComputeConfig) -> None:
         super().__init__(config)
-        config.engine_dir.mkdir(parents=True, exist_ok=True)
+        make_public_directory(config.engine_dir)
         binaries = self._binaries = find_binaries(config.engine_dir, resolve(config.mysql))
         self._shim = shim.install(config.engine_dir)
         self._settings = UserSettings(config)

@@ -13,6 +13,7 @@ from boreal.engines.postgres.installation import resolve
 from boreal.engines.postgres.settings import parse
 from boreal.model.instance_cache import mark_encrypted
 from boreal.rpc.generated import compute_pb2, replicator_pb2
+from boreal.system.files import make_public_directory
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig, Settings
 from compute_node.engines import Engine, Instance, InstanceSpec
@@ -39,7 +40,7 @@ class PostgresEngine(Engine):
         super().__init__(config)
         if config.handover_socket is not None:  # the longest of its sockets' paths
             check_socket_path(config.handover_socket)
-        config.engine_dir.mkdir(parents=True, exist_ok=True)
+        make_public_directory(config.engine_dir)
         binaries = self._binaries = find_binaries(config.engine_dir, resolve(config.postgres))
         extension_library(config.engine_dir, binaries.major)  # fails now if it is missing
         self._shim = shim.install(config.engine_dir, binaries.major)

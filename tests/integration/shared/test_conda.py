@@ -121,6 +121,18 @@ async def test_it_works_inside_an_event_loop(channel, tmp_path):
     assert (tmp_path / "home" / "bin" / "postgres").exists()
 
 
+def test_the_servers_account_reaches_a_download_whatever_the_umask(channel, tmp_path):
+    channel.released.set()
+    previous = os.umask(0o077)
+    try:
+        installation.download(tmp_path / "cache" / "home")
+    finally:
+        os.umask(previous)
+    places = ("cache", "cache/home", "cache/home/bin", "cache/home/bin/postgres")
+    modes = [(tmp_path / place).stat().st_mode & 0o777 for place in places]
+    assert modes == [0o755, 0o755, 0o755, 0o644]
+
+
 @pytest.mark.parametrize("damage", DAMAGES)
 def test_a_damaged_download_is_replaced_and_an_intact_one_is_kept(channel, tmp_path, damage):
     channel.released.set()

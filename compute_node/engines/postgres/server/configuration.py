@@ -28,6 +28,7 @@ from boreal.engines.postgres.settings import (
 )
 from boreal.errors import CorruptData
 from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
+from boreal.system.files import make_public_directory
 from compute_node import server_logs
 from compute_node.config import ADMIN, BLUE_GREEN, INTEGRATION, ComputeConfig
 from compute_node.engines.postgres import extension
@@ -236,7 +237,8 @@ def prepare_directories(config: ComputeConfig, binaries: PostgresBinaries) -> No
     for path in (config.pgdata, *sockets):
         remove_tree(path)
     for path in (config.pgdata, *sockets, config.walsender_dir):
-        path.mkdir(parents=True, exist_ok=True)
+        make_public_directory(path.parent)
+        path.mkdir(exist_ok=True)
         path.chmod(0o700)
         binaries.account.own(path)
     server_logs.prepare_directory(config.log_dir, binaries.account)
