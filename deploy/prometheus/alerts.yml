@@ -212,9 +212,9 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} keeps {{ $value | humanize1024 }}B of WAL"
           description: >-
-            A storage node that is away and not evicted yet, a reader that is far behind or a
-            transaction that never ends keeps log from being dropped; so does a --retain-log-mib
-            larger than this.
+            A storage node that is away and not evicted yet, a reader that is far behind, an
+            unused replication slot or a transaction that never ends keeps log from being dropped;
+            so does a --retain-log-mib larger than this.
       - alert: BorealRetirementHeld
         expr: boreal_pages_retirement_held == 1
         for: 5m
