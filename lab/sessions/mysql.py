@@ -122,7 +122,7 @@ class MysqlSession(Session):
         with closing(MysqlSession(self._dsn, max(self.left_s, _MIN_WAIT_S))) as other:
             other.deadline_s = self.deadline_s
             if other.instance() == self.last_instance:
-                other.run("kill query %s", self._connection.thread_id())
+                other.run("kill query %s", self._connection.thread_id())  # type: ignore[no-untyped-call]
 
     def close(self) -> None:
         """Disconnect without waiting for the server."""
