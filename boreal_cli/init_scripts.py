@@ -21,6 +21,7 @@ from boreal.local import init_progress
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.init_progress import InitProgress
 from boreal.operations.reporter import Reporter
+from boreal.system.environment import for_client
 from boreal_launcher import AS_MODULE
 
 
@@ -64,7 +65,8 @@ def _run_shell(config: ClusterConfig, script: Path) -> int:
     from boreal.operations.aws import serve
 
     # A profile, a token or an endpoint of the caller could lead the script to another account.
-    variables = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
+    inherited = for_client({}, config.fleet.authority)
+    variables = {name: value for name, value in inherited.items() if not name.startswith("AWS_")}
     variables |= serve(config).environment(config.fleet.region)
     variables |= {
         "DATABASE_URL": config.dsn,

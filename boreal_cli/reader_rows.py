@@ -21,6 +21,7 @@ from boreal.local.cluster import ClusterConfig, where_option
 from boreal.names import HOST, MASTER_USER
 from boreal.rpc.generated import compute_pb2
 from boreal.rpc.identity import AUTHORITY_FILE
+from boreal.system.environment import own_conninfo
 from boreal_cli.login import Login
 from boreal_cli.remote.addresses import cluster_address, entry_of, instance_address
 
@@ -176,7 +177,8 @@ class ReaderComparison:
                 "options": "-c boreal.run_as_owner=on -c boreal.bypass_rls=on",
             }
             primary, standby = (
-                PostgresServer(connector(each.dsn, **options), row_versions=True) for each in logins
+                PostgresServer(connector(own_conninfo(each.dsn, **options)), row_versions=True)
+                for each in logins
             )
             return Pair(
                 source=primary, replica=standby, has_applied=standby.has_replayed, narrows=True

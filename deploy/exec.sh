@@ -24,10 +24,12 @@ exec docker exec --interactive --tty=$terminal "$container" sh -ec '
   key=$(tr -d "{}\" \n" <"$BOREAL_ACCESS_KEYS" | cut -d, -f1)
   password=$(cat "$BOREAL_PASSWORD_FILE") region=${BOREAL_REGION:-us-west-2}
   host=${BOREAL_ENDPOINT%:*} port=${BOREAL_ENDPOINT#*:}
+  direct=localhost${no_proxy:+,$no_proxy} # Docker passes its proxies into every container
   export AWS_ACCESS_KEY_ID="${key%%:*}" AWS_SECRET_ACCESS_KEY="${key#*:}" \
     AWS_ENDPOINT_URL="https://localhost:$BOREAL_PORT" AWS_CA_BUNDLE="$BOREAL_TLS_DIR/ca.crt" \
     AWS_REGION="$region" AWS_DEFAULT_REGION="$region" \
     PGHOST="$host" PGPORT="$port" PGUSER=boreal PGDATABASE=postgres PGPASSWORD="$password" \
     MYSQL_HOST="$host" MYSQL_TCP_PORT="$port" MYSQL_PWD="$password" \
+    no_proxy="$direct" NO_PROXY="$direct" \
     PATH="$PATH:/opt/boreal/postgresql/bin:/opt/boreal/mysql/bin"
   exec "$@"' sh "$@"

@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import IO, Self
 
+from boreal.system.environment import for_client
 from lab.redaction import Redactor
 
 SHELL = ("/bin/sh", "-c")
@@ -48,7 +49,7 @@ class ProcessGroup:
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
-                env={**os.environ, **variables} if variables else None,
+                env=for_client(variables or {}),
                 process_group=self._watchdog.pid,
             )
         except BaseException:

@@ -6,11 +6,11 @@ from typing import Final
 
 import psycopg
 from psycopg import sql
-from psycopg.conninfo import make_conninfo
 
 from aws_api.engines.interface import CONNECT_S, Login, MasterUser, WrongPassword
 from boreal.errors import Failed
 from boreal.names import DATABASE, MASTER_USER
+from boreal.system.environment import own_conninfo
 
 _Session = psycopg.AsyncConnection[tuple[object, ...]]
 
@@ -30,7 +30,7 @@ def dsn(login: Login, database: str = DATABASE) -> str:
     """A connection string for libpq."""
     tls = {"sslmode": "verify-ca", "sslrootcert": str(login.authority)} if login.authority else {}
     account = {"user": login.user, "password": login.password, "dbname": database}
-    return make_conninfo(host=login.host, port=login.port, **account, **tls)
+    return own_conninfo(host=login.host, port=login.port, **account, **tls)
 
 
 async def apply_master_user(login: Login, user: MasterUser) -> None:

@@ -207,6 +207,11 @@ class FleetConfig:
         return self.directory / "tls"
 
     @property
+    def authority(self) -> Path:
+        """The certificate of the authority that signed the fleet's certificates."""
+        return self.tls_dir / "ca.crt"
+
+    @property
     def command_tls_dir(self) -> Path:
         """The directory with the certificate of the `boreal` command."""
         return self.tls_dir / COMMAND

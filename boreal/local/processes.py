@@ -31,12 +31,13 @@ import psutil
 from boreal.concurrency import locks
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.errors import BadUsage, ProcessFailed
-from boreal.local import environment, fork_server, process_record, process_tree
+from boreal.local import fork_server, process_record, process_tree
 from boreal.local.cluster import where_option
 from boreal.local.process_record import ProcessState, ProcessStatus, Record
 from boreal.model import instance_cache
 from boreal.names import CONTROL, INSTANCE_NAMES
 from boreal.observability import log_files
+from boreal.system import environment
 from boreal.system.files import make_private_directory, write_atomic
 
 __all__ = ["LocalProcesses", "ProcessState", "ProcessStatus"]

@@ -10,7 +10,7 @@ from typing import Final
 from boreal.client.control import command_identity
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.errors import BorealError, NotNow, UnknownOutcome, Unreachable
-from boreal.local import environment, process_record
+from boreal.local import process_record
 from boreal.local.cluster import ClusterConfig, load, where_option
 from boreal.local.command_lines import command_line
 from boreal.local.processes import LocalProcesses, ProcessState
@@ -19,6 +19,7 @@ from boreal.operations.printable import printable
 from boreal.operations.reporter import Reporter
 from boreal.operations.up_options import UpOptions
 from boreal.rpc import health
+from boreal.system import environment
 
 _CHECK_S: Final = 8.0
 _READY_S: Final = 5.0

@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 
 from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.engines import MYSQL
+from boreal.system.environment import own_conninfo
 
 _CONNECT_S = 5.0
 _PINNED = (
@@ -53,7 +54,7 @@ async def _is_true_in_postgres(dsn: str, query: str) -> bool:
         async with (
             asyncio.timeout(within_s),
             await psycopg.AsyncConnection.connect(
-                dsn, autocommit=True, options=_PINNED
+                own_conninfo(dsn, options=_PINNED), autocommit=True
             ) as connection,
         ):
             cursor = await connection.execute(query.encode())

@@ -11,17 +11,18 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Final
-from urllib.parse import quote
+from urllib.parse import quote, urlsplit
 
 from boreal.engines import POSTGRES
+from boreal.engines.mysql import client_options
 from boreal.errors import BadUsage, NotNow, ProcessFailed
-from boreal.local import environment, init_progress
+from boreal.local import init_progress
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import control_plane_runs
 from boreal.local.ports import free_ports, is_free
 from boreal.local.processes import LocalProcesses
 from boreal.names import DATABASES, ENDPOINTS, FIRST, MASTER_USER, connection_string
-from boreal.system import libraries
+from boreal.system import environment, libraries
 from boreal.system.syscalls import pidfd_open
 from boreal_launcher import AS_MODULE
 
@@ -51,12 +52,12 @@ class Rehearsal:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PrivateEndpoints:
     """The URLs and the process of running private endpoints. Their host names resolve only in a
-    process with `environment`.
+    process with these `variables`.
     """
 
     url: str = field(repr=False)
     reader_url: str = field(repr=False)
-    environment: Mapping[str, str] = field(repr=False)
+    variables: Mapping[str, str] = field(repr=False)
     pid: int
 
 
@@ -102,10 +103,16 @@ def start(config: ClusterConfig, rehearsal: Rehearsal) -> PrivateEndpoints:
         for host in (writer, reader)
     )
     variables |= {"DATABASE_URL": url, "DATABASE_READER_URL": reader_url}
-    variables |= _client_variables(config, writer, port)
     return PrivateEndpoints(
-        url=url, reader_url=reader_url, environment=variables, pid=int(report["pid"])
+        url=url, reader_url=reader_url, variables=variables, pid=int(report["pid"])
     )
+
+
+def application_environment(config: ClusterConfig, endpoints: PrivateEndpoints) -> dict[str, str]:
+    """The whole environment for a program that replaces this process, and uses the endpoints."""
+    writer = urlsplit(endpoints.url)
+    login = _client_variables(config, writer.hostname or "", writer.port or 0)
+    return environment.for_client({**endpoints.variables, **login}, config.fleet.authority)
 
 
 @contextmanager
@@ -184,7 +191,10 @@ def _resolver_variables(config: ClusterConfig, dns_port: int) -> dict[str, str]:
 
 def _client_variables(config: ClusterConfig, host: str, port: int) -> dict[str, str]:
     if config.engine != POSTGRES:
-        return {"MYSQL_HOST": host, "MYSQL_TCP_PORT": str(port), "MYSQL_PWD": config.password}
+        variables = {"MYSQL_HOST": host, "MYSQL_TCP_PORT": str(port), "MYSQL_PWD": config.password}
+        if environment.has_mysql_option_file():
+            variables |= client_options.outranking_files(host, port, config.password)
+        return variables
     return {
         "PGHOST": host,
         "PGPORT": str(port),

@@ -30,6 +30,7 @@ from boreal.observability import logs
 from boreal.rpc.generated import common_pb2
 from boreal.rpc.identity import PEER_NAME, Identity
 from boreal.rpc.via import address_for, is_on_this_machine
+from boreal.system.environment import NO_GRPC_PROXY
 from boreal.system.memory import keep_freed
 from boreal.types import Epoch, Fork, RelationFork, VolumeId
 
@@ -82,6 +83,7 @@ _OPTIONS = [
     ("grpc.max_send_message_length", MAX_MESSAGE_BYTES),
     ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
     ("grpc.so_reuseport", 0),
+    NO_GRPC_PROXY,
     # A peer that was killed and restarted must be found again within a moment, not in two minutes.
     ("grpc.initial_reconnect_backoff_ms", 100),
     # The connect timeout: a server on a busy machine is slow to accept.

@@ -52,7 +52,6 @@ def open_foreign_channel(
         "grpc.min_reconnect_backoff_ms": _CONNECT_MS + keepalive.give_up_after_ms // 2,
         "grpc.client_idle_timeout_ms": _IDLE_MS,
         "grpc.http2.lookahead_bytes": window_bytes,
-        "grpc.enable_http_proxy": 0,
     }
     credentials = identity.channel_credentials(authority)
     return aio.secure_channel(target, credentials, options=list(options.items()))

@@ -8,7 +8,8 @@ import psycopg
 from psycopg import errors
 
 from boreal.engines.postgres.wal_positions import INSERT_LSN
-from boreal.testing.template import DROP_WAIT_S, TEMPLATE, with_database
+from boreal.system.environment import own_conninfo
+from boreal.testing.template import DROP_WAIT_S, TEMPLATE
 
 _LOG_SEQUENCES: Final = """
     SELECT setval(oid, pg_sequence_last_value(oid)) FROM pg_class
@@ -34,7 +35,7 @@ class PostgresTemplate:
         self._dsn = dsn
         # The user's timeouts are for their own sessions.
         options = "-c statement_timeout=0 -c idle_session_timeout=0"
-        self._connection = psycopg.connect(dsn, autocommit=True, options=options)
+        self._connection = psycopg.connect(own_conninfo(dsn, options=options), autocommit=True)
 
     def create(self) -> None:
         """Create the template database, empty."""
@@ -44,7 +45,7 @@ class PostgresTemplate:
         """Finish the prepared template: log its sequences' exact values, and end its sessions,
         which would block a copy.
         """
-        with psycopg.connect(with_database(self._dsn, TEMPLATE), autocommit=True) as session:
+        with psycopg.connect(own_conninfo(self._dsn, dbname=TEMPLATE), autocommit=True) as session:
             session.execute(_LOG_SEQUENCES)
         self._execute(f"ALTER DATABASE {TEMPLATE} ALLOW_CONNECTIONS false")
         self._connection.execute(

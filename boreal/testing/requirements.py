@@ -12,6 +12,7 @@ from boreal.local import aws
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.model import aurora_versions
 from boreal.names import ENGINE_TITLES
+from boreal.system.environment import own_conninfo
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,7 +68,7 @@ def _locale_of(clone: ClusterConfig) -> str:
     import psycopg
 
     query = "SELECT datcollate FROM pg_database WHERE datname = 'template1'"
-    with psycopg.connect(clone.dsn) as connection:
+    with psycopg.connect(own_conninfo(clone.dsn)) as connection:
         ((locale,),) = connection.execute(query).fetchall()
     return str(locale)
 

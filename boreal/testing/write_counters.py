@@ -13,6 +13,7 @@ import pymysql
 from boreal.engines import MYSQL
 from boreal.engines.write_counters import read_write_counters
 from boreal.local.cluster import ClusterConfig
+from boreal.system.environment import own_conninfo
 
 Counters = Mapping[str, tuple[int, int]]
 """The commits and the refused writes, by instance."""
@@ -55,7 +56,7 @@ def _refusals(counters: Counters, instance: str) -> int:
 
 
 def _of_postgres(engine: str, dsn: str) -> tuple[int, int]:
-    with psycopg.connect(dsn, autocommit=True, connect_timeout=_TIMEOUT_S) as session:
+    with psycopg.connect(own_conninfo(dsn, connect_timeout=_TIMEOUT_S), autocommit=True) as session:
         return read_write_counters(engine, lambda query: session.execute(query.encode()))
 
 

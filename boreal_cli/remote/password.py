@@ -25,6 +25,7 @@ from boreal.operations.aws import environment
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.rpc.identity import AUTHORITY_FILE
 from boreal.security.salted_password import salted
+from boreal.system.environment import own_conninfo
 from boreal_cli.login import Login
 
 _FILE_VARIABLE: Final = "BOREAL_PASSWORD_FILE"
@@ -116,7 +117,7 @@ def _is_rejected(login: Login) -> bool:
     import psycopg
 
     try:
-        psycopg.connect(login.dsn, connect_timeout=_CONNECT_S).close()
+        psycopg.connect(own_conninfo(login.dsn, connect_timeout=_CONNECT_S)).close()
     except psycopg.OperationalError as error:
         return "password authentication failed" in str(error)  # libpq gives no SQLSTATE here
     return False

@@ -17,8 +17,6 @@ from boreal_cli.common import cluster_option
 from boreal_cli.rehearsal_options import silent_option, stale_dns_option
 from boreal_cli.verbs.aws import aws_variables
 
-_OUTRANKING: Final = ("PGHOSTADDR", "PGSERVICE")
-"""The variables that libpq would prefer to PGHOST, and so bypass the rehearsal's endpoints."""
 _ELF_HEADERS_BYTES: Final = 4096
 
 
@@ -70,7 +68,7 @@ def exec_(
       boreal exec -- ./my-server
       boreal exec --silent --stale-dns 30s -- python app.py
     """
-    from boreal.operations.rehearsal import Rehearsal, start
+    from boreal.operations.rehearsal import Rehearsal, application_environment, start
 
     if (program := shutil.which(command[0])) is None:
         raise BadUsage(f"{command[0][:200]!r} is not a program on PATH, or is not executable")
@@ -86,8 +84,7 @@ def exec_(
         handover=not no_handover,
         metrics_port=metrics_port or 0,
     )
-    variables = {name: value for name, value in os.environ.items() if name not in _OUTRANKING}
-    variables |= start(config, rehearsal).environment
+    variables = application_environment(config, start(config, rehearsal))
     variables |= aws_variables(current.load(config.fleet.directory))
     for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, and exec keeps that
         signal.signal(number, signal.SIG_DFL)

@@ -17,7 +17,7 @@ from boreal.local.exposure import Exposure
 from boreal.local.process_record import ProcessState, look
 from boreal.names import DATABASES, ENGINE_TITLES, HOST, MASTER_USER
 from boreal.operations import current
-from boreal.system.syscalls import memfd_create
+from boreal.system.environment import for_client
 from boreal_cli.common import cluster_option, remote_place
 from boreal_cli.login import Login
 
@@ -140,15 +140,14 @@ def _exec_postgres_client(login: Login, name: str, arguments: Sequence[str]) -> 
     from boreal.engines.postgres.installation import client_program
 
     program = str(client_program(name, majors.numbered(login.major)))
-    environment = {
-        **os.environ,
+    variables = {
         "PGHOST": login.host,
         "PGPORT": str(login.port),
         "PGUSER": MASTER_USER,
         "PGDATABASE": DATABASES[POSTGRES],
         "PGPASSWORD": login.password,  # not an argument: those everybody can see
     }
-    os.execve(program, [program, *arguments], environment)  # noqa: S606 - it takes over
+    os.execve(program, [program, *arguments], for_client(variables))  # noqa: S606 - it takes over
 
 
 def _exec_mysql_client(
@@ -158,12 +157,12 @@ def _exec_mysql_client(
 
     The password is passed in an in-memory option file: ~/.my.cnf would override $MYSQL_PWD.
     """
+    from boreal.engines.mysql import client_options
     from boreal.engines.mysql.installation import client_program
 
     program = str(client_program(name, installation))
-    password = login.password.replace("\\", "\\\\").replace('"', '\\"')
     options = (
-        f'[client]\npassword="{password}"\n'
+        "[client]\n"
         "loose-get-server-public-key\n"  # to log in without TLS
         "default-character-set=utf8mb4\n"
         f"[mysql]\ndatabase={DATABASES[MYSQL]}\n"
@@ -171,12 +170,12 @@ def _exec_mysql_client(
         # The cluster's setting would cut the tables short.
         f'loose-init-command="SET sql_select_limit = {2**64 - 1}"\n'
     )
-    file = memfd_create("my.cnf", inheritable=True)
-    os.fchmod(file, 0o600)  # a file that others may write is ignored
-    os.write(file, options.encode())
-    defaults = f"--defaults-file=/proc/self/fd/{file}"
-    target = (f"--host={login.host}", f"--port={login.port}", f"--user={MASTER_USER}")
-    os.execv(program, [program, defaults, *target, *arguments])  # noqa: S606 - it takes over
+    options += client_options.login_group(login.host, login.port, login.password)
+    defaults = f"--defaults-file={client_options.in_memory(options.encode())}"
+    display = client_options.display_options(program) if name == "mysql" else ()
+    # The login file is read even with --defaults-file.
+    environment = for_client({client_options.LOGIN_FILE_VARIABLE: os.devnull})
+    os.execve(program, [program, defaults, *display, *arguments], environment)  # noqa: S606 - it takes over
 
 
 def _client(engine: str, name: str, help_text: str) -> click.Command:

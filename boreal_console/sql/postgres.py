@@ -15,6 +15,7 @@ from psycopg.pq import DiagnosticField, ExecStatus, TransactionStatus
 from psycopg.pq.abc import PGconn, PGresult
 
 from boreal.errors import BadUsage, Failed, UnknownOutcome
+from boreal.system.environment import own_conninfo
 from boreal_console.sql.execution import (
     APPLICATION,
     CONNECT_S,
@@ -70,6 +71,7 @@ class PostgresSession:
         login = self._login
         try:
             return psycopg.connect(
+                own_conninfo(),
                 host=login.host,
                 port=login.port,
                 user=login.user,

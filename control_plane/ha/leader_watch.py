@@ -12,14 +12,16 @@ import grpc
 from boreal.concurrency.tasks import TaskGroup
 from boreal.rpc.generated import etcd_pb2, etcd_pb2_grpc
 from boreal.rpc.identity import PEER_NAME, Identity
+from boreal.system.environment import NO_GRPC_PROXY
 from control_plane.ha.etcd import EtcdAddress
 
 _RETRY_S: Final = 0.3
 _REWATCH_S: Final = 3.0
-_KEEPALIVE: Final[list[tuple[str, Any]]] = [
+_OPTIONS: Final[list[tuple[str, Any]]] = [
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.keepalive_timeout_ms", 3_000),
     ("grpc.http2.max_pings_without_data", 0),
+    NO_GRPC_PROXY,
 ]
 """The gRPC keepalive options that detect a dead connection while the watch is idle."""
 
@@ -60,11 +62,11 @@ async def _watch_member(
     unreachable.
     """
     if address.encrypted and identity is not None:
-        options = [*_KEEPALIVE, ("grpc.ssl_target_name_override", PEER_NAME)]
+        options = [*_OPTIONS, ("grpc.ssl_target_name_override", PEER_NAME)]
         credentials = identity.channel_credentials()
         channel = grpc.aio.secure_channel(member, credentials, options)
     else:
-        channel = grpc.aio.insecure_channel(member, _KEEPALIVE)
+        channel = grpc.aio.insecure_channel(member, _OPTIONS)
     wanted = etcd_pb2.WatchCreateRequest(key=key, start_revision=after + 1)
     async with channel:
         with suppress(grpc.RpcError):

@@ -20,9 +20,9 @@ from typing import Final, NoReturn
 from boreal.concurrency.tasks import TaskGroup
 from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import BorealError
-from boreal.local.environment import store_variables_of
 from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.observability import logs
+from boreal.system.environment import store_variables_of
 from boreal.system.syscalls import pidfd_open
 
 _POLL_S: Final = 1.0

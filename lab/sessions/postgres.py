@@ -12,6 +12,7 @@ from psycopg.abc import PQGen
 
 from boreal.engines import POSTGRES
 from boreal.engines.postgres.wal_positions import FLUSH_LSN, INSERT_LSN, REPLAY_LSN
+from boreal.system.environment import own_conninfo
 from lab.sessions.session import CONNECT_TIMEOUT_S, Session, SqlError
 
 _POLL_S = 0.1
@@ -67,8 +68,9 @@ class PostgresSession(Session):
     ENGINE = POSTGRES
 
     def __init__(self, dsn: str, timeout_s: float) -> None:
+        conninfo = own_conninfo(dsn)
         try:  # psycopg's own connect timeout is at least 2 s
-            connecting = _within(min(timeout_s, CONNECT_TIMEOUT_S), generators.connect(dsn))
+            connecting = _within(min(timeout_s, CONNECT_TIMEOUT_S), generators.connect(conninfo))
             self._connection = _Connection(waiting.wait_conn(connecting, _POLL_S))
         except psycopg.Error as error:
             raise _converted(error) from error

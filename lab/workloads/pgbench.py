@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import tempfile
 import threading
@@ -17,6 +16,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from boreal.engines import POSTGRES
 from boreal.engines.postgres.installation import client_program
+from boreal.system.environment import for_client
 from lab.history import Operation, Outcome
 from lab.workloads.script import Script
 
@@ -54,12 +54,13 @@ class PgbenchClients:
         self._clients = clients
         where = conninfo_to_dict(dsn)
         isolation = workload.options["isolation"].replace(" ", "\\ ")
-        self._environment = {
-            **os.environ,
-            "LD_PRELOAD": "",  # its log must have the lab's clock, not the fleet's
-            "PGPASSWORD": str(where.pop("password", "")),  # not on the public command line
-            "PGOPTIONS": f"-c default_transaction_isolation={isolation}",
-        }
+        self._environment = for_client(
+            {
+                "LD_PRELOAD": "",  # its log must have the lab's clock, not the fleet's
+                "PGPASSWORD": str(where.pop("password", "")),  # not on the public command line
+                "PGOPTIONS": f"-c default_transaction_isolation={isolation}",
+            }
+        )
         self._command = [
             str(client_program("pgbench")),
             *("--no-vacuum", "--log", f"--time={_ROUND_S}", f"--client={clients}"),

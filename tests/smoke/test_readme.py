@@ -5,23 +5,19 @@ Method: its second console block is run by a shell, as it stands, before the fle
 
 import json
 import os
-import re
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
-README = Path(__file__).parents[2] / "README.md"
+from tests.support.manual import readme_tour
 
 
 @pytest.mark.expects("restart", "failover")
 def test_the_commands_work_in_their_order(postgres, tmp_path):
-    block = re.findall(r"```console\n(.*?)```", README.read_text(), re.DOTALL)[1]
-    script = "\n".join(line.removeprefix("$ ") for line in block.splitlines())
     (tmp_path / ".venv").symlink_to(sys.prefix)
     done = subprocess.run(
-        ["bash", "-e", "-c", script],
+        ["bash", "-e", "-c", readme_tour()],
         cwd=tmp_path,
         env={
             **os.environ,

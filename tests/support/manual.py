@@ -13,6 +13,12 @@ _STEP = re.compile(r"^\$ (.*\n(?:  .*\n)*)((?:[^$\n].*\n)*)", re.MULTILINE)
 _MARK = "--- next command ---"
 
 
+def readme_tour():
+    """The commands of the README's second console block, as a script."""
+    block = _BLOCK.findall((DOCS.parent / "README.md").read_text())[1]
+    return "\n".join(line.removeprefix("$ ") for line in block.splitlines())
+
+
 def run_page(name, *, varying=None, **options):
     """Run the commands in one shell, with the options of `subprocess.run`.
 

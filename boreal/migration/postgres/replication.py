@@ -274,6 +274,7 @@ def login_of(server: Server, source: Session) -> dict[str, str]:
         "port": str(source.info.port),
         "password": source.info.password,
     }
-    if mode := source.info.get_parameters().get("sslmode"):  # it may come from $PGSSLMODE
-        found["sslmode"] = mode
+    # These may come from variables or a service, which the fleet's processes do not inherit.
+    used = source.info.get_parameters()
+    found |= {name: used[name] for name in ("sslmode", "sslrootcert") if name in used}
     return {**server.parameters, **found}

@@ -38,6 +38,7 @@ from boreal.migration.postgres.server import (
 )
 from boreal.operations.printable import printable
 from boreal.operations.reporter import Reporter
+from boreal.system.environment import for_client
 
 _OPTIONS = (
     *("--no-password", "--encoding=UTF8", "--lock-wait-timeout=30s", "--no-tablespaces"),
@@ -98,7 +99,7 @@ def dump(server: Server, major: int, *options: str) -> Iterator[Iterator[bytes]]
 
     Raises ProcessFailed.
     """
-    environment = dict(os.environ)
+    environment = for_client({"PGOPTIONS": ""}) if server.is_target else dict(os.environ)
     if password := server.parameters.get("password"):
         environment["PGPASSWORD"] = password
     program = client_for("pg_dump", major)

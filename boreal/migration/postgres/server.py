@@ -19,6 +19,7 @@ from boreal.errors import BadUsage, BorealError, EngineError, Unreachable
 from boreal.migration.source import Target
 from boreal.names import DATABASE
 from boreal.operations.printable import printable
+from boreal.system.environment import own_conninfo
 
 Session = psycopg.Connection[tuple[Any, ...]]
 
@@ -124,7 +125,7 @@ class Server:
         return PostgresServer(connector(self._conninfo()), database=self.database, unlogged=True)
 
     def _conninfo(self, **more: str) -> str:
-        return make_conninfo(
+        return (own_conninfo if self.is_target else make_conninfo)(
             "", **{**CONNECTION_DEFAULTS, **self.parameters, "client_encoding": "UTF8", **more}
         )
 

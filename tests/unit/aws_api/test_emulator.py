@@ -9,8 +9,8 @@ from aws_api.iam.authorization import SERVICES
 from aws_api.wire.errors import AwsError
 from aws_api.wire.model import service
 from boreal.local import aws
-from boreal.local.environment import renewed
 from boreal.names import SERVICE_ENDPOINTS
+from boreal.system.environment import renewed
 
 
 def conditional(effect="Allow", **actions):

@@ -11,10 +11,11 @@ import pytest
 
 from boreal.client.recovery_target import RecoveryTarget, parse
 from boreal.errors import BadUsage
-from boreal.local import aws, environment
+from boreal.local import aws
 from boreal.operations.reporter import Silent
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, RestoreWindow
 from boreal.rpc.generated.replicator_pb2 import Backup, BackupListing
+from boreal.system import environment
 from boreal_cli.backups import choice, restore, view
 from boreal_cli.backups.windows import covers, ends
 

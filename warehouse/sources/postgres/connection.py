@@ -14,6 +14,7 @@ from psycopg import pq
 from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.engines.majors import NO_TRANSACTION_TIMEOUT
 from boreal.errors import EngineError, Unreachable
+from boreal.system.environment import own_conninfo
 from warehouse.interfaces import Access
 
 TIMEOUT_S: Final = 30.0
@@ -57,6 +58,7 @@ class Connection:
         """Log in. A replication connection also takes SQL."""
         with _translated():
             session = await psycopg.AsyncConnection.connect(
+                own_conninfo(),
                 host=access.host,
                 port=access.port,
                 user=access.user,
@@ -65,7 +67,6 @@ class Connection:
                 replication="database" if replication else "false",
                 sslmode="verify-ca" if access.authority else "prefer",
                 sslrootcert=str(access.authority) if access.authority else None,
-                gssencmode="disable",
                 application_name="boreal zero-ETL",
                 client_encoding="UTF8",
                 connect_timeout=round(stretched_s(_CONNECT_TIMEOUT_S)),
