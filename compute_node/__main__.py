@@ -26,6 +26,7 @@ from boreal.rpc.generated import aws_tunnel_pb2_grpc, compute_pb2_grpc, logins_p
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
 from boreal.system.files import make_public_directory
+from boreal.system.syscalls import check_kernel
 from boreal.system.takeover import allow_takeover
 from boreal.types import InstanceName
 from compute_node.agent import Agent
@@ -239,6 +240,7 @@ def main(
     """Run one compute node: a database server on a Boreal volume."""
     logs.start(name)
     try:
+        check_kernel()
         engine_class = engine_named(engine)
         config = ComputeConfig(
             name=InstanceName(name),

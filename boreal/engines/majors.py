@@ -27,6 +27,8 @@ class Major:
     """The version of the build that Boreal downloads for this major."""
     tested: str
     """The newest minor version against whose recovery Boreal's redo was tested."""
+    oldest: str
+    """The oldest minor version that has every function that Boreal's extension calls."""
     wal_magic: int
     """The magic number of WAL pages (XLOG_PAGE_MAGIC). native/log.h has the same values."""
     control_version: int
@@ -76,6 +78,7 @@ MAJORS: Final = {
             volume_engine="postgres",
             bundled="16.14",
             tested="16.14",
+            oldest="16.5",
             wal_magic=0xD113,
             control_version=1300,
             control_crc_at=288,
@@ -94,6 +97,7 @@ MAJORS: Final = {
             volume_engine="postgres17",
             bundled="17.10",
             tested="17.12",
+            oldest="17.1",
             wal_magic=0xD116,
             control_version=1700,
             control_crc_at=288,
@@ -110,6 +114,7 @@ MAJORS: Final = {
             volume_engine="postgres18",
             bundled="18.6",
             tested="18.6",
+            oldest="18.0",
             wal_magic=0xD118,
             control_version=1800,
             control_crc_at=292,

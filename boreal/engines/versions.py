@@ -59,7 +59,7 @@ def tested(engine: str, version: str) -> str:
 def check_major(engine: str, name: str, *, exact: bool = False) -> None:
     """Raise BadUsage if `name` is a version, and not of a major version that Boreal runs.
 
-    With `exact`, also if it names no minor version.
+    With `exact`, also if it names no minor version, or one that is too old.
     """
     if is_version(name) and not tested(engine, name):
         own = ", ".join(each.rpartition(".")[0] for each in _TESTED[engine])
@@ -71,6 +71,19 @@ def check_major(engine: str, name: str, *, exact: bool = False) -> None:
         )
     if exact and len(release_of(name)) != _MAJOR_PARTS[engine] + 1:
         raise BadUsage(f"{name} is no minor version of {ENGINE_TITLES[engine]}")
+    if exact and engine == POSTGRES:
+        check_oldest(name)
+
+
+def check_oldest(version: str) -> None:
+    """Raise BadUsage if Boreal's extension cannot be loaded into this version of PostgreSQL."""
+    major = majors.of_version(version)
+    if release_of(version) < release_of(major.oldest):
+        raise BadUsage(
+            f"PostgreSQL {version_of(version)} lacks functions that Boreal's extension calls. The "
+            f"oldest version that has them is {major.oldest}. Update it, or use {major.bundled}, "
+            "which Boreal downloads"
+        )
 
 
 def untested(engine: str, version: str) -> str:

@@ -388,7 +388,8 @@ def default_data_dir() -> Path:
     if os.geteuid() == 0:
         return Path("/var/lib/boreal")
     base = os.environ.get("XDG_DATA_HOME")
-    return (Path(base) if base else Path.home() / ".local" / "share") / "boreal"
+    # Path.home() raises for a user id without an account, which `boreal up` explains.
+    return Path(base or os.path.expanduser("~/.local/share"), "boreal")  # noqa: PTH111
 
 
 def fleet_of(data_dir: Path) -> Path:

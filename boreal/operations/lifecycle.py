@@ -54,6 +54,8 @@ from boreal.operations.settings import change, validate_settings
 from boreal.operations.starting import Start
 from boreal.operations.up_options import UpOptions
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
+from boreal.system.accounts import Account
+from boreal.system.syscalls import check_kernel
 
 _FIRST_TO_STOP = (CONTROL, ENDPOINTS, AWS)
 """The processes that are stopped first, because they start others or cause them to be started."""
@@ -64,6 +66,8 @@ def bring_up(options: UpOptions, reporter: Reporter | None = None) -> ClusterCon
 
     Interrupted, it stops again what it had started.
     """
+    check_kernel()
+    Account.unprivileged()
     reporter = reporter or Silent()
     processes = LocalProcesses(options.data_dir, reporter.notice)
     release_reserves(options.data_dir)

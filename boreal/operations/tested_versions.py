@@ -15,8 +15,11 @@ from boreal.operations.reporter import Reporter
 
 
 def default_postgres() -> str:
-    """The system's PostgreSQL if there is one of a tested version, else the bundled one."""
-    installation = postgres.resolve(None)
+    """The system's PostgreSQL if it is usable and of a tested version, else the bundled one."""
+    try:
+        installation = postgres.resolve(None)
+    except BadUsage:
+        return postgres.BUNDLED
     return (
         postgres.BUNDLED if untested(POSTGRES, _version(POSTGRES, installation)) else installation
     )

@@ -24,8 +24,14 @@ class Account:
 
     @classmethod
     def current(cls) -> Account:
-        """The account this process runs as."""
-        return cls._of(pwd.getpwuid(os.geteuid()))
+        """The account this process runs as. Raises BadUsage if its user id has none."""
+        try:
+            return cls._of(pwd.getpwuid(os.geteuid()))
+        except KeyError:
+            raise BadUsage(
+                f"the user id {os.geteuid()} has no account, and a database server needs one. Add "
+                "it to /etc/passwd, or run Boreal as another user (in Docker, leave out --user)"
+            ) from None
 
     @classmethod
     def unprivileged(cls) -> Account:

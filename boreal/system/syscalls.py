@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import ctypes
 import os
+from functools import partial
 from typing import Final
+
+from boreal.errors import BadUsage
 
 _SYS_PIDFD_OPEN: Final = 434
 """The number of the pidfd_open system call, the same on every architecture. glibc has a wrapper
@@ -24,6 +27,26 @@ def pidfd_open(pid: int) -> int:
 def memfd_create(name: str, *, inheritable: bool = False) -> int:
     """Create a file that exists only in memory, and return its descriptor. Raises OSError."""
     return _descriptor(_libc.memfd_create(name.encode(), 0 if inheritable else _MFD_CLOEXEC))
+
+
+def check_kernel() -> None:
+    """Raise BadUsage unless the kernel has these system calls, the newest that Boreal needs.
+
+    They are tried, because a version number says nothing about backports, emulators or seccomp.
+    """
+    calls = {
+        "pidfd_open": partial(pidfd_open, os.getpid()),
+        "memfd_create": partial(memfd_create, "check"),
+    }
+    for name, call in calls.items():
+        try:
+            os.close(call())
+        except OSError as error:
+            raise BadUsage(
+                f"the system call {name} fails on this kernel, {os.uname().release}: "
+                f"{error.strerror}. Boreal needs Linux 5.3 or later, and in a container a seccomp "
+                "profile that allows this call"
+            ) from None
 
 
 def _descriptor(result: int) -> int:

@@ -22,7 +22,14 @@ from boreal.engines import POSTGRES, majors
 from boreal.engines.downloads import cached_download, image_home
 from boreal.engines.majors import DEFAULT, Major
 from boreal.engines.postgres import extensions
-from boreal.engines.versions import POSTGIS, check_major, is_version, release_of, version_of
+from boreal.engines.versions import (
+    POSTGIS,
+    check_major,
+    check_oldest,
+    is_version,
+    release_of,
+    version_of,
+)
 from boreal.errors import BadUsage
 from boreal.system.cached_files import needs_check
 
@@ -168,7 +175,7 @@ def obtain(postgres: str, engine_dir: Path) -> Installation:
 
 def locate(home: Path) -> Installation:
     """Inspect the installation whose `bin` is in `home`. Raises BadUsage unless Boreal runs its
-    major.
+    version.
     """
     program = home / "bin" / "postgres"
     if not program.exists():
@@ -184,6 +191,7 @@ def locate(home: Path) -> Installation:
             f"{home} has PostgreSQL {version}, and Boreal runs on versions {majors.LISTED}. Name "
             f"one of those, or `{BUNDLED}` for the one that comes with Boreal"
         )
+    check_oldest(version)
     for share in (each.format(major=major) for each in _SHARES):
         if (home / share / "postgres.bki").exists():
             libraries = (_PACKAGE_LIBRARIES,) if (home / _PACKAGE_LIBRARIES).is_dir() else ()

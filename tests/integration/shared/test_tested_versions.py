@@ -1,4 +1,5 @@
-"""Goal: a minor version that is newer than redo was tested with runs only if it was asked for.
+"""Goal: a minor version that is newer than redo was tested with runs only if it was asked for,
+and one that cannot load Boreal's extension never.
 
 Method: installations whose server is a script that claims a version.
 """
@@ -11,6 +12,8 @@ from boreal.engines import MYSQL, POSTGRES, versions
 from boreal.engines.postgres import installation
 from boreal.engines.versions import untested
 from boreal.errors import BadUsage
+from boreal.installation.conda import CHANNEL_VARIABLE
+from boreal.local import install_builds
 from boreal.local.builds import BUNDLED_VERSIONS
 from boreal.migration.postgres.physical.checks import check_minor_version
 from boreal.operations.tested_versions import check_installation, default_postgres
@@ -40,10 +43,24 @@ def test_up_needs_the_option_unless_the_fleet_has_the_installation(newer, capsys
         assert "".join(capsys.readouterr()).count("is newer than") == 2
 
 
-def test_an_untested_system_package_is_not_the_default(tmp_path, monkeypatch):
-    for version, expected in (("16.99", "bundled"), ("16.9", str(tmp_path / "16.9"))):
+def test_an_untested_or_too_old_system_package_is_not_the_default(tmp_path, monkeypatch):
+    oldest = ("16.5", str(tmp_path / "16.5"))
+    for version, expected in (("16.99", "bundled"), ("16.4", "bundled"), oldest):
         monkeypatch.setattr(installation, "SYSTEM", fake_build(tmp_path / version, version))
         assert default_postgres() == expected
+
+
+@pytest.mark.parametrize(("old", "oldest"), [("16.4", "16.5"), ("17.0", "17.1")])
+async def test_a_build_that_is_too_old_is_refused(tmp_path, monkeypatch, old, oldest):
+    monkeypatch.setenv(CHANNEL_VARIABLE, (tmp_path / "nowhere").as_uri())
+    builds, refusal = LocalBuilds(tmp_path), f"{old} lacks .* oldest version .* is {oldest}"
+    for source in (str(fake_build(tmp_path / "old", f"{old} (Debian)")), old, f"{old}+postgis"):
+        with pytest.raises(BadUsage, match=refusal):
+            await builds.add(source, allow_untested=True)
+    with pytest.raises(BadUsage, match=refusal):
+        install_builds.download(old, tmp_path / "image", allow_untested=True)
+    await builds.add(str(fake_build(tmp_path / "oldest", oldest)))
+    assert [each.version for each in builds.known] == [oldest]
 
 
 async def test_a_build_is_added_only_with_the_option(tmp_path, newer):
