@@ -22,6 +22,7 @@ from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.init_progress import InitProgress
 from boreal.operations.reporter import Reporter
 from boreal.system.environment import for_client
+from boreal_cli.verbs.aws import with_aws_variables
 from boreal_launcher import AS_MODULE
 
 
@@ -62,12 +63,10 @@ def _unfinished(fleet: Path, script: Path, what: str) -> ProcessFailed:
 
 
 def _run_shell(config: ClusterConfig, script: Path) -> int:
-    from boreal.operations.aws import serve
-
     # A profile, a token or an endpoint of the caller could lead the script to another account.
     inherited = for_client({}, config.fleet.authority)
     variables = {name: value for name, value in inherited.items() if not name.startswith("AWS_")}
-    variables |= serve(config).environment(config.fleet.region)
+    variables = with_aws_variables(variables, config)
     variables |= {
         "DATABASE_URL": config.dsn,
         "BOREAL_DATA_DIR": str(config.data_dir),

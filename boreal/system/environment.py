@@ -8,6 +8,8 @@ of those may lead a connection to another server, or change an answer.
   gRPC channels use no proxy (`NO_GRPC_PROXY`).
 - A client or an application that Boreal starts gets `for_client`, which keeps the settings for the
   display and the session, and the proxy for other hosts than this one.
+- AWS's CLI and SDKs lose `COMPETING_AWS_VARIABLES`, and get `aws_overrides`. The endpoint variables
+  of services that Boreal lacks, such as AWS_ENDPOINT_URL_S3, still apply.
 - The source of an import is the user's own server, so that connection inherits everything.
 
 The object store's credentials are for the replicator and the warehouse, and for the control plane,
@@ -59,10 +61,30 @@ _SERVER_CHOICE: Final = frozenset(
 _ENCRYPTION_PREFIXES: Final = ("PGSSL", "PGGSS", "PGKRB")
 _CLIENT_PREFIXES: Final = ("PG", "MYSQL_", "LIBMYSQL_")
 
+_AWS_PROFILES: Final = ("AWS_DEFAULT_PROFILE", "AWS_PROFILE")
+_SAVED_PROFILE: Final = "AWS_PROFILE_FOR_BOREAL_ARCHIVE"
+STORE_PROFILES: Final = (*_AWS_PROFILES, _SAVED_PROFILE)
+"""The variables that name the profile for an object store, in order. The last keeps the user's
+choice after `boreal aws-env` has unset the others.
+"""
+COMPETING_AWS_VARIABLES: Final = (
+    *_AWS_PROFILES,
+    *("AWS_SESSION_TOKEN", "AWS_SECURITY_TOKEN", "AWS_CREDENTIAL_EXPIRATION", "AWS_ACCOUNT_ID"),
+    *SERVICE_ENDPOINTS,
+)
+"""The variables that would outrank Boreal's key or endpoint, or belong to another key."""
+AWS_SWITCHES: Final = dict.fromkeys(
+    ("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "AWS_USE_FIPS_ENDPOINT", "AWS_USE_DUALSTACK_ENDPOINT"),
+    "false",
+)
+"""The settings that rule out a custom endpoint. They are set, because a profile may have them."""
+
 _STORE_PREFIXES: Final = (f"{ENVIRONMENT_PREFIX}_ARCHIVE_", "AWS_", "GOOGLE_", "AZURE_")
 _FOR_EVERY_PROCESS: Final = frozenset({f"{ENVIRONMENT_PREFIX}_PORTS", "AWS_EC2_METADATA_DISABLED"})
 _OF_AWS_ENV: Final = (
     *SERVICE_ENDPOINTS,
+    *AWS_SWITCHES,
+    "AWS_DATA_PATH",
     "AWS_ENDPOINT_URL",
     "AWS_ACCESS_KEY_ID",
     "AWS_SECRET_ACCESS_KEY",
@@ -123,6 +145,31 @@ def proxy_exceptions(*hosts: str) -> dict[str, str]:
         return {}
     exceptions = dict.fromkeys(filter(None, (*had.split(","), *_LOOPBACK, *hosts)))
     return dict.fromkeys(("no_proxy", "NO_PROXY"), ",".join(exceptions))
+
+
+def aws_overrides(*hosts: str) -> dict[str, str]:
+    """The variables that AWS's clients need besides Boreal's endpoint and key. `hosts` are reached
+    without the user's proxy, as loopback is.
+    """
+    profile = next(filter(None, map(os.environ.get, _AWS_PROFILES)), "")
+    saved = {_SAVED_PROFILE: profile} if profile else {}
+    return AWS_SWITCHES | saved | proxy_exceptions(*hosts)
+
+
+def aws_overrides_script(*hosts: str) -> str:
+    """Shell commands that have the effect of `aws_overrides` in whichever shell runs them later."""
+    direct = ",".join((*_LOOPBACK, *hosts))
+    saving = (
+        f'[ -z "${{{name}-}}" ] || export {_SAVED_PROFILE}="${name}"' for name in _AWS_PROFILES
+    )
+    lines = (
+        *reversed([*saving]),
+        'no_proxy="${no_proxy:-${NO_PROXY-}}"',
+        f'[ "$no_proxy" = "*" ] || no_proxy="{direct}${{no_proxy:+,$no_proxy}}"',
+        'NO_PROXY="$no_proxy"; export no_proxy NO_PROXY',
+        *(f"export {name}={value}" for name, value in AWS_SWITCHES.items()),
+    )
+    return "".join(f"{line}\n" for line in lines)
 
 
 def has_mysql_option_file() -> bool:

@@ -12,6 +12,7 @@ from boreal.local.aws import environment
 from boreal.local.cluster import ClusterConfig
 from boreal.names import DATABASES, FIRST, MASTER_USER
 from boreal.operations.aws import serve
+from boreal.system.environment import aws_overrides
 
 _SECRET: Final = "boreal-testing"  # noqa: S105 - its name
 
@@ -52,7 +53,7 @@ class AwsApi:
     @property
     def environment(self) -> dict[str, str]:
         """The variables of `boreal aws-env`, for code that makes its own clients."""
-        return environment(
+        return aws_overrides() | environment(
             self.endpoint_url, self.access_key_id, self.secret_access_key, self.region
         )
 

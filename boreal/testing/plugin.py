@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 import pytest
 
 from boreal.errors import BadUsage
+from boreal.system.environment import COMPETING_AWS_VARIABLES
 from boreal.testing.workspace import Workspace
 
 if TYPE_CHECKING:
@@ -26,13 +27,6 @@ _TEMPLATE_KEYS: Final = pytest.StashKey[dict[int, str]]()
 its template database. Those keys are the same in all workers.
 """
 _WORKER_INPUT: Final = "boreal_workspace"
-_COMPETING_VARIABLES: Final = (
-    *("AWS_ENDPOINT_URL_RDS_DATA", "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS"),
-    *("AWS_SECURITY_TOKEN", "AWS_SESSION_TOKEN"),
-)
-"""The environment variables that `boreal_aws` unsets: with them, a call of the Data API would go
-elsewhere, or carry another key's token.
-"""
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -115,10 +109,10 @@ def boreal_aws(
     variables for the test.
     """
     aws = _run(pytestconfig).aws(boreal_database)
-    for name in _COMPETING_VARIABLES:
-        monkeypatch.delenv(name, raising=False)
     for name, value in aws.environment.items():
         monkeypatch.setenv(name, value)
+    for name in COMPETING_AWS_VARIABLES:
+        monkeypatch.delenv(name, raising=False)
     return aws
 
 

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Mapping
 from pathlib import Path
 
 import click
 
 from boreal.errors import BadUsage
-from boreal.local import aws, cluster
+from boreal.local import aws, aws_cli_rules, cluster
 from boreal.model.regions import DEFAULT_REGION, check_region
-from boreal.names import SERVICE_ENDPOINTS
+from boreal.system import environment
 from boreal.system.files import write_atomic
 from boreal_cli.common import data_dir_option
 
@@ -26,12 +27,8 @@ _LIKE_AURORA = (
     "switches back."
 )
 _NOT_LIKE_AURORA = "--like-aurora is off: new clusters accept SQL that Aurora refuses."
-_FIXED_ENDPOINT_REGION = "us-east-1"
-_FIXED_ENDPOINT = (
-    "In us-east-1, version 1 of AWS's CLI ignores AWS_ENDPOINT_URL and sends `aws rds` calls to "
-    'AWS itself. Use version 2, or add --endpoint-url "$AWS_ENDPOINT_URL", or after '
-    '--others "$AWS_ENDPOINT_URL_RDS".'
-)
+_UNSET = f"unset {' '.join(environment.COMPETING_AWS_VARIABLES)};\n"
+"""The semicolon ends the command in `eval $(boreal aws-env)`, which joins the lines."""
 
 
 @click.command("aws-env")
@@ -90,11 +87,9 @@ def aws_env(
     if sys.stderr.isatty():  # only for people: scripts often evaluate both streams
         for notice in _mode_notices(config.fleet.directory, strict=strict, like_aurora=like_aurora):
             click.echo(notice, err=True)
-    if sys.stderr.isatty() and _FIXED_ENDPOINT_REGION in {config.fleet.region, *config.fleet.links}:
-        click.echo(_FIXED_ENDPOINT, err=True)
     if not locales.encoding_of(locales.AURORA):  # as a comment, which is harmless in an `eval`
         click.echo(f"# warning: in clusters of the AWS API, {locales.FALLBACK}", err=True)
-    click.echo(aws.exports(aws_variables(config)), nl=False)
+    click.echo(_UNSET + aws.exports(_aws_variables(config)), nl=False)
 
 
 def _store_options(
@@ -129,15 +124,27 @@ def _mode_notices(fleet: Path, *, strict: bool | None, like_aurora: bool | None)
     return [*notices, _LENIENT] if notices or strict is not None else []
 
 
-def aws_variables(config: cluster.ClusterConfig) -> dict[str, str]:
+def _aws_variables(config: cluster.ClusterConfig) -> dict[str, str]:
     """The variables that point AWS's tools at the fleet's AWS API. It is started if necessary."""
     from boreal.operations.aws import serve
 
     variables = serve(config).environment(config.fleet.region)
-    # An earlier `eval` may have set these, and they would outrank AWS_ENDPOINT_URL.
-    variables |= {x: variables["AWS_ENDPOINT_URL"] for x in SERVICE_ENDPOINTS if x in os.environ}
-    emulator = aws.others(config.fleet.directory)
-    return aws.beside(variables, emulator) if emulator else variables
+    if emulator := aws.others(config.fleet.directory):
+        variables = aws.beside(variables, emulator)
+    rules = aws_cli_rules.write(config.fleet.directory / aws.NAME, variables)
+    users = os.environ.get("AWS_DATA_PATH", "").split(os.pathsep)
+    paths = dict.fromkeys(filter(None, (str(rules), str(aws_cli_rules.REFUSING), *users)))
+    variables["AWS_DATA_PATH"] = os.pathsep.join(paths)
+    return variables | environment.aws_overrides(*aws_cli_rules.DOMAINS)
+
+
+def with_aws_variables(
+    inherited: Mapping[str, str], config: cluster.ClusterConfig
+) -> dict[str, str]:
+    """Change a program's environment as `boreal aws-env` changes a shell's."""
+    competing = environment.COMPETING_AWS_VARIABLES
+    kept = {name: value for name, value in inherited.items() if name not in competing}
+    return kept | _aws_variables(config)
 
 
 @click.command("aws-keys")
@@ -161,9 +168,9 @@ def aws_variables(config: cluster.ClusterConfig) -> dict[str, str]:
 def aws_keys(directory: Path, url: str, authority: Path, region: str) -> None:
     """Create an AWS access key for a remote fleet, such as one in containers.
 
-    The command writes two files to DIRECTORY. access-keys.json is for the fleet's processes, and is
-    kept if it already exists. aws.env sets the environment variables for the AWS CLI and SDKs when
-    you source it in a shell.
+    The command writes to DIRECTORY. access-keys.json is for the fleet's processes, and is kept if
+    it already exists. aws.env sets the environment variables for the AWS CLI and SDKs when you
+    source it in a shell. It refers to the directory aws-cli-rules.
 
     \b
     Examples:
@@ -174,4 +181,6 @@ def aws_keys(directory: Path, url: str, authority: Path, region: str) -> None:
         aws.make_keys(keys)
     variables = aws.environment(url, *aws.first_key(keys), check_region(region))
     variables["AWS_CA_BUNDLE"] = str(authority.absolute())
-    write_atomic(directory / "aws.env", aws.exports(variables))
+    variables["AWS_DATA_PATH"] = str(aws_cli_rules.write(directory, variables))
+    overrides = environment.aws_overrides_script(*aws_cli_rules.DOMAINS)
+    write_atomic(directory / "aws.env", overrides + _UNSET + aws.exports(variables))

@@ -15,7 +15,7 @@ from boreal.errors import BadUsage
 from boreal.operations import current
 from boreal_cli.common import cluster_option
 from boreal_cli.rehearsal_options import silent_option, stale_dns_option
-from boreal_cli.verbs.aws import aws_variables
+from boreal_cli.verbs.aws import with_aws_variables
 
 _ELF_HEADERS_BYTES: Final = 4096
 
@@ -85,7 +85,7 @@ def exec_(
         metrics_port=metrics_port or 0,
     )
     variables = application_environment(config, start(config, rehearsal))
-    variables |= aws_variables(current.load(config.fleet.directory))
+    variables = with_aws_variables(variables, current.load(config.fleet.directory))
     for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, and exec keeps that
         signal.signal(number, signal.SIG_DFL)
     os.execve(program, command, variables)  # noqa: S606 - it takes over
