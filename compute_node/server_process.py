@@ -37,7 +37,7 @@ class ServerProcess:
     """A running child process in a session of its own."""
 
     def __init__(
-        self, command: Sequence[str], *, env: Mapping[str, str], cwd: Path, **as_account: Any
+        self, command: Sequence[str], *, env: Mapping[str, str], cwd: Path, **options: Any
     ) -> None:
         # Not through the event loop: uvloop cannot start a child as another account.
         self._process: subprocess.Popen[bytes] = subprocess.Popen(
@@ -46,7 +46,7 @@ class ServerProcess:
             cwd=cwd,
             stdin=subprocess.DEVNULL,
             start_new_session=True,
-            **as_account,
+            **options,
         )
         self.pid = self._process.pid
         self._exited = asyncio.Event()

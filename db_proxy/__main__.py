@@ -26,6 +26,7 @@ from boreal.observability import logs
 from boreal.rpc import delimited
 from boreal.rpc.generated.proxy_pb2 import FromProxy, TokenAnswer, TokenQuestion, ToProxy
 from boreal.system.files import allow_open_files
+from boreal.system.socket_paths import bind
 from db_proxy.proxy import Proxy
 
 _REPORT_S: Final = 1.0
@@ -109,8 +110,8 @@ class _ApiLink:
 
 @contextmanager
 def _listener(path: Path) -> Iterator[socket.socket]:
-    path.unlink(missing_ok=True)
-    with socket.create_server(str(path), family=socket.AF_UNIX) as listener:
+    with bind(path) as listener:
+        listener.listen()
         listener.setblocking(False)
         try:
             yield listener

@@ -21,6 +21,7 @@ from aws_api.regions.peers import Peers
 from boreal.errors import BadUsage
 from boreal.local import aws
 from boreal.observability import logs
+from boreal.system.socket_paths import bind
 
 _REFRESH_S: Final = 1.0
 _ANSWER_S: Final = 2.0
@@ -140,9 +141,8 @@ class Listeners:
 
 
 def _listen(fleet: Path, name: str) -> socket.socket:
-    with aws.socket_path(fleet, name) as path:
-        Path(path).unlink(missing_ok=True)
-        listener = socket.create_server(path, family=socket.AF_UNIX)
+    listener = bind(fleet / aws.NAME / name)
+    listener.listen()
     listener.setblocking(False)
     return listener
 

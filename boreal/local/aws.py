@@ -6,7 +6,6 @@ It first starts with `boreal aws-env`, and from then on with every `boreal up`.
 from __future__ import annotations
 
 import json
-import os
 import re
 import secrets
 import shlex
@@ -26,6 +25,7 @@ from boreal.model.regions import DEFAULT_REGION
 from boreal.names import HOST, SERVICE_ENDPOINTS
 from boreal.security import access_keys
 from boreal.system.files import make_directory, sync_directory, write_atomic
+from boreal.system.socket_paths import ShortPaths
 from boreal_launcher import AS_MODULE
 
 NAME: Final = "aws"
@@ -207,14 +207,9 @@ def linked(fleet: Path) -> dict[str, ClusterConfig]:
 
 @contextmanager
 def socket_path(fleet: Path, name: str) -> Iterator[str]:
-    """Yield a short path to one of the AWS API's Unix sockets, whose own may exceed the limit of
-    107 bytes.
-    """
-    directory = os.open(fleet / NAME, os.O_PATH)
-    try:
-        yield f"/proc/self/fd/{directory}/{name}"
-    finally:
-        os.close(directory)
+    """Yield a short path to one of the AWS API's Unix sockets."""
+    with ShortPaths() as short:
+        yield str(short.of(fleet / NAME / name))
 
 
 def _peer_runs(fleet: Path) -> bool:

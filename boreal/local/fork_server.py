@@ -30,6 +30,7 @@ from boreal.local.cluster import fleet_of
 from boreal.local.process_record import look
 from boreal.names import CONTROL
 from boreal.observability.process_title import retitle
+from boreal.system.socket_paths import ShortPaths
 from boreal_launcher import AS_MODULE
 
 PROGRAMS: Final = ("storage_node", "compute_node", "control_plane.endpoints")
@@ -112,7 +113,8 @@ def start(
 def _connect(directory: Path) -> socket.socket:
     server = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
-        server.connect(str(_socket_path(directory)))
+        with ShortPaths() as short:
+            server.connect(str(short.of(_socket_path(directory))))
     except OSError:
         server.close()
         raise
@@ -155,11 +157,12 @@ def begin(directory: Path) -> None:
     draft.unlink(missing_ok=True)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
-        listener.bind(str(draft))
+        with ShortPaths() as short:
+            listener.bind(str(short.of(draft)))
         draft.chmod(0o600)
         listener.listen()
         draft.replace(path)
-    except OSError as error:  # too long a path, say: then there is none
+    except OSError as error:  # processes are then started by exec
         sys.stderr.write(f"no fork server at {path}: {error}\n")
         os._exit(1)
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps the children

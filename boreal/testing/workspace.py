@@ -104,7 +104,7 @@ def delete(directory: Path) -> None:
 
 
 def _fleet(directory: Path) -> Path:
-    return directory / "db"  # short, because the paths of its Unix sockets are limited
+    return directory / "db"
 
 
 if __name__ == "__main__":

@@ -9,7 +9,10 @@ from __future__ import annotations
 import socket
 from contextlib import suppress
 from enum import Enum
+from pathlib import Path
 from typing import Self
+
+from boreal.system.socket_paths import ShortPaths
 
 _MESSAGE = b"\0"
 
@@ -35,7 +38,7 @@ class Offer:
 
     def __init__(self, client: socket.socket, handover: str) -> None:
         self._client = client
-        self._path = handover
+        self._path = Path(handover)
         self.carrier = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         """The Unix socket that carries the descriptor. It is readable once the instance answers."""
         self.carrier.setblocking(False)
@@ -49,7 +52,8 @@ class Offer:
     def make(self) -> Outcome | None:
         """Send the connection's descriptor to the instance. Return None if an answer is pending."""
         try:
-            self.carrier.connect(self._path)
+            with ShortPaths() as short:
+                self.carrier.connect(str(short.of(self._path)))
             socket.send_fds(self.carrier, [_MESSAGE], [self._client.fileno()])
         except BlockingIOError:
             return Outcome.BUSY

@@ -167,6 +167,11 @@ class LocalCluster:
         """Of the present writer's agent."""
         return self.config.instance(self.writer_name()).agent_address
 
+    def admin_address(self, instance: str) -> dict[str, str]:
+        """The `host` and `port` of the Unix socket on which the agent logs in to PostgreSQL."""
+        port = (self.pgdata(instance) / "postmaster.pid").read_text().splitlines()[3]
+        return {"host": str(self.pgdata(instance).with_name("run")), "port": port}
+
     def pgdata(self, instance: str = "db-1") -> Path:
         """An instance's PostgreSQL data directory."""
         return self.directory / instance / "pgdata"
@@ -228,9 +233,13 @@ class LocalCluster:
 
 
 @contextmanager
-def fleet_directory() -> Iterator[Path]:
-    """An empty directory for a fleet, with its logs watched. Stopped and deleted afterwards."""
-    directory = Path(tempfile.mkdtemp(prefix="boreal-test-", dir="/var/tmp"))
+def fleet_directory(*, long_path: bool = False) -> Iterator[Path]:
+    """An empty directory for a fleet, with its logs watched. Stopped and deleted afterwards.
+
+    With `long_path`, its path alone is too long for the address of a Unix socket.
+    """
+    suffix = "-long" * 22 if long_path else ""
+    directory = Path(tempfile.mkdtemp(suffix, "boreal-test-", dir="/var/tmp"))
     directory.chmod(0o755)  # the server's account must get in
     try:
         with fleet_logs.watching(directory):
@@ -244,9 +253,11 @@ def fleet_directory() -> Iterator[Path]:
 
 
 @contextmanager
-def local_cluster(*options: str, kind: type[LocalCluster] = LocalCluster) -> Iterator[LocalCluster]:
+def local_cluster(
+    *options: str, kind: type[LocalCluster] = LocalCluster, long_path: bool = False
+) -> Iterator[LocalCluster]:
     """A running cluster in a `fleet_directory`. `options` are those of `boreal up`."""
-    with fleet_directory() as directory:
+    with fleet_directory(long_path=long_path) as directory:
         running = kind(directory)
         running.up(*options)
         yield running

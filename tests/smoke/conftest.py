@@ -10,7 +10,7 @@ from tests.e2e.mysql.cluster import MysqlCluster
 @pytest.fixture(scope="package")
 def postgres():
     """The fleet's first cluster."""
-    with local_cluster("--retention=1", "--archive-timeout=1s") as running:
+    with local_cluster("--retention=1", "--archive-timeout=1s", long_path=True) as running:
         yield running
 
 

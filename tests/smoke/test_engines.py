@@ -39,7 +39,8 @@ def test_a_clone_a_backup_and_a_backtrack_have_the_earlier_state(postgres, clust
     before_us = now_us()
     before = f"--to={time_text(before_us)}"
 
-    with created(postgres, "copy", source, "--retention=0", verb="clone") as clone:
+    longest_name = "copy".ljust(31, "y")
+    with created(postgres, longest_name, source, "--retention=0", verb="clone") as clone:
         cluster.query("update history set id = 2")
         clone.query("insert into history values (3)")
         assert clone.query("select id from history order by id") == [(1,), (3,)]

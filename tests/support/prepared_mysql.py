@@ -15,6 +15,7 @@ import pymysql
 
 from boreal.model import name_case
 from boreal.security import certificates
+from boreal.system.socket_paths import ShortPaths
 from boreal.types import InstanceName
 from compute_node.config import ADMIN, MASTER, ComputeConfig
 from compute_node.engines.mysql.bootstrap import initialize
@@ -44,15 +45,16 @@ class PreparedMysql:
         self.writer = writer
         self.started_with = (settings or UserSettings(self.config)).options()
         config = replace(self.config, settings=self.started_with)
-        options = configuration.write_configuration(config, self.binaries, writer=writer)
         log = config.data_dir / "mysqld.log"
-        with log.open("wb") as output:
+        with log.open("wb") as output, ShortPaths() as short:
+            options = configuration.write_configuration(config, self.binaries, short, writer=writer)
             process = self._process = subprocess.Popen(
                 [self.binaries.tool("mysqld"), f"--defaults-file={options}"],
                 env=self.binaries.environment(),
                 stdout=output,
                 stderr=output,
                 cwd="/",
+                pass_fds=short.descriptors,
                 **self.binaries.account.popen_arguments(),
             )
         self.pid = process.pid

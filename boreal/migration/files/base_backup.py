@@ -31,6 +31,7 @@ from boreal.migration.progress import progress
 from boreal.migration.source import Finding, Job, left_behind, note
 from boreal.operations.printable import printable
 from boreal.system.accounts import Account
+from boreal.system.socket_paths import ShortPaths
 
 _MANIFEST = "backup_manifest"
 _WAL_TAR = re.compile(r"pg_wal\.(tar(\.\w+)?|tgz)")
@@ -54,8 +55,9 @@ class BaseBackup:
         _hand_over(home.path, account)
         binaries = _binaries(major, into, account, home, place)
         self._is_verified = _verify(binaries, data)
+        short = stack.enter_context(ShortPaths())
         conninfo = make_conninfo(
-            host=str(home.path),
+            host=str(short.of_directory(home.path, for_any_process=True)),  # also for pg_dump
             port=recovery.PORT,
             user=stack.enter_context(recovery.recovered(binaries, major, home, data)),
             options=recovery.SESSION_OPTIONS,

@@ -18,6 +18,7 @@ from boreal.errors import BadUsage, BorealError, CorruptData, ProcessFailed
 from boreal.migration.files.scratch import Scratch
 from boreal.migration.progress import progress
 from boreal.operations.printable import printable
+from boreal.system.socket_paths import ShortPaths
 
 LOG = "postgres.log"
 PORT = 5432
@@ -41,7 +42,6 @@ _REMOVED = (
 _SETTINGS = """
 listen_addresses = ''
 port = {port}
-unix_socket_directories = '{sockets}'
 max_logical_replication_workers = 0
 max_wal_senders = 0
 max_prepared_transactions = {max_prepared_xacts}
@@ -64,10 +64,10 @@ _POLL_S = 0.05
 @contextmanager
 def recovered(binaries: PostgresBinaries, major: int, home: Scratch, data: Path) -> Iterator[str]:
     """Run a server on `data` with its socket in `home`. Yields the name of a superuser."""
-    _configure(binaries, major, home.path, data)
+    _configure(binaries, major, data)
     log = home.path / LOG
     postgres = str(binaries.tool("postgres"))
-    with log.open("ab") as output:
+    with log.open("ab") as output, ShortPaths() as short:
         options = {"env": binaries.environment(), "stdout": output, "stderr": output}
         options |= binaries.account.popen_arguments()
         # Single-user mode recovers too, and needs no role's name: a backup does not say any.
@@ -83,21 +83,20 @@ def recovered(binaries: PostgresBinaries, major: int, home: Scratch, data: Path)
         user = bytes.fromhex(answer.read_text()).decode(errors="replace")
         if not user:
             raise BadUsage("no superuser of the base backup may log in. Import a pg_dump")
+        command = [postgres, "-D", str(data), "-k", str(short.of_directory(home.path))]
         with home.server(
-            [postgres, "-D", str(data)], stdin=subprocess.DEVNULL, **options
+            command, stdin=subprocess.DEVNULL, pass_fds=short.descriptors, **options
         ) as server:
             _wait_until_ready(server, data, log)
             yield user
 
 
-def _configure(binaries: PostgresBinaries, major: int, home: Path, data: Path) -> None:
+def _configure(binaries: PostgresBinaries, major: int, data: Path) -> None:
     for name in _REMOVED:
         (data / name).unlink(missing_ok=True)
     control = binaries.run("pg_controldata", str(data))
     prepared = re.search(r"^max_prepared_xacts setting: *(\d+)$", control, re.MULTILINE)
-    settings = _SETTINGS.format(
-        port=PORT, sockets=_quoted(home), max_prepared_xacts=prepared[1] if prepared else 0
-    )
+    settings = _SETTINGS.format(port=PORT, max_prepared_xacts=prepared[1] if prepared else 0)
     files = {
         "postgresql.conf": settings + ("event_triggers = off\n" if major >= 17 else ""),
         "pg_hba.conf": "local all all trust\n",  # only the account can enter the socket's directory

@@ -25,6 +25,7 @@ from boreal.model import name_case
 from boreal.observability import logs
 from boreal.quorum import Lineage
 from boreal.rpc.generated import control_pb2
+from boreal.system.socket_paths import ShortPaths
 from boreal.types import WAL_SEGMENT_BYTES, BlockNumber, Epoch, Lsn, VolumeId
 from compute_node.config import ComputeConfig
 from compute_node.engines.mysql import shim
@@ -136,17 +137,25 @@ async def _run(
         "datadir": str(path),
         "tmpdir": str(config.run_dir),
         "pid_file": str(config.run_dir / "bootstrap.pid"),
-        "socket": str(configuration.sql_socket(config)),
         "init_file": str(script),
     }
     configuration.write_for(binaries, script, "".join(f"{each};\n" for each in statements).encode())
     configuration.write_for(binaries, options, configuration.option_file(settings).encode())
-    process = ServerProcess(
-        [str(binaries.tool(PROGRAM)), f"--defaults-file={options}", "--skip-log-bin", *arguments],
-        env=binaries.environment(),
-        cwd=path,
-        **binaries.account.popen_arguments(),
-    )
+    with ShortPaths() as short:
+        socket = f"--socket={short.of(configuration.sql_socket(config))}"
+        process = ServerProcess(
+            [
+                str(binaries.tool(PROGRAM)),
+                f"--defaults-file={options}",
+                "--skip-log-bin",
+                socket,
+                *arguments,
+            ],
+            env=binaries.environment(),
+            cwd=path,
+            pass_fds=short.descriptors,
+            **binaries.account.popen_arguments(),
+        )
     try:
         with suppress(TimeoutError):
             await asyncio.wait_for(process.exited(), _INITIALIZE_TIMEOUT_S)

@@ -18,6 +18,7 @@ from boreal.engines.mysql.binaries import MysqlBinaries
 from boreal.model import name_case
 from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2
+from boreal.system.socket_paths import ShortPaths
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig
 from compute_node.engines.injected_faults import Fault
@@ -122,6 +123,7 @@ class InstanceContext:
         await in_thread(lay_out, path, state, redo, identity, account)
         laid_out = await in_thread(encoded_tablespaces, path)
         async with AsyncExitStack() as stack:
+            short, handover = stack.enter_context(ShortPaths()), handover_socket(config)
             pages = PageService(self.storage, durable.read_point, writer=writer)
             await stack.enter_async_context(pages.listening(config.page_socket, account))
             lease = Lease(config.page_socket, account)
@@ -137,10 +139,10 @@ class InstanceContext:
                 run_dir=config.run_dir,
                 state=state,
                 system_identifier=durable.system_identifier,
-                page_socket=config.page_socket,
-                wal_socket=wal_socket,
+                page_socket=short.of(config.page_socket),
+                wal_socket=short.of(wal_socket) if wal_socket else None,
                 account=account,
-                handover_socket=handover_socket(config),
+                handover_socket=short.of(handover) if handover else None,
                 prefetch=[*start_reads(state), *prefetch],
                 cache_bytes=config.cache_bytes,
             )
@@ -149,11 +151,15 @@ class InstanceContext:
             )
             stack.callback(logins.close)
             self.settings.take_name_case(name_case.of_files(x.name for x in state.files.values()))
-            configured = replace(config, settings=self.settings.options())
             overrides = self.settings.overrides()
             options = (*overrides, ("upgrade", "AUTO" if upgrade else "MINIMAL"))
             mysqld = Mysqld(
-                configured, self.binaries, environment, writer=writer, overrides=options
+                replace(config, settings=self.settings.options()),
+                self.binaries,
+                environment,
+                short,
+                writer=writer,
+                overrides=options,
             )
             stack.push_async_callback(mysqld.kill)
             tasks = await stack.enter_async_context(task_group())

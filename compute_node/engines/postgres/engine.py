@@ -27,7 +27,6 @@ from compute_node.engines.postgres.server import orphans
 from compute_node.engines.postgres.server.configuration import extension_library
 from compute_node.engines.postgres.server.user_settings import UserSettings
 from compute_node.orders import Order
-from compute_node.sockets import check_socket_path
 
 
 class PostgresEngine(Engine):
@@ -38,8 +37,6 @@ class PostgresEngine(Engine):
 
     def __init__(self, config: ComputeConfig) -> None:
         super().__init__(config)
-        if config.handover_socket is not None:  # the longest of its sockets' paths
-            check_socket_path(config.handover_socket)
         make_public_directory(config.engine_dir)
         binaries = self._binaries = find_binaries(config.engine_dir, resolve(config.postgres))
         extension_library(config.engine_dir, binaries.major)  # fails now if it is missing

@@ -277,6 +277,7 @@ class PostgresInstance(Instance):
         """
         job = PostgresVerifyJob(
             pgdata=self._config.pgdata,
+            socket_dir=self._config.run_dir,
             identity=identity_directory(),
             volume=self._storage.volume,
             epoch=self._storage.epoch,

@@ -288,9 +288,8 @@ def test_a_new_database_has_its_templates_skipped_records(cluster, writer, reade
 
 @pytest.fixture
 def without_feedback(cluster):
-    port, host = (cluster.pgdata(READER) / "postmaster.pid").read_text().splitlines()[3:5]
     with psycopg.connect(
-        host=host, port=port, user=ADMIN, dbname=DATABASE, autocommit=True
+        **cluster.admin_address(READER), user=ADMIN, dbname=DATABASE, autocommit=True
     ) as admin:
         admin.execute("alter system set hot_standby_feedback = off")
         admin.execute("alter system set max_standby_streaming_delay = 0")

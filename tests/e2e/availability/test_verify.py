@@ -29,9 +29,8 @@ TEMPLATE0 = (4).to_bytes(4, "big")
 
 
 def superuser_session(cluster: LocalCluster) -> psycopg.Connection:
-    lines = (cluster.pgdata(cluster.writer_name()) / "postmaster.pid").read_text().splitlines()
-    port, host = lines[3:5]
-    return psycopg.connect(host=host, port=port, user=ADMIN, dbname=DATABASE, autocommit=True)
+    address = cluster.admin_address(cluster.writer_name())
+    return psycopg.connect(**address, user=ADMIN, dbname=DATABASE, autocommit=True)
 
 
 def change_an_imported_page(cluster: LocalCluster) -> None:

@@ -64,8 +64,11 @@ def backup(server, tmp_path_factory):
 
 @pytest.fixture(autouse=True)
 def temporary(fleet, monkeypatch):
-    """$TMPDIR, where the server's account can reach it. Nothing may be left in it."""
-    with tempfile.TemporaryDirectory() as name:
+    """$TMPDIR, where the server's account can reach it. Nothing may be left in it.
+
+    Its path is too long for the address of a Unix socket.
+    """
+    with tempfile.TemporaryDirectory("-long" * 22) as name:
         Path(name).chmod(0o755)
         monkeypatch.setenv("TMPDIR", name)
         yield Path(name)

@@ -120,9 +120,11 @@ def test_users_cannot_trigger_prewarming(cluster: LocalCluster) -> None:
 
 
 def test_prewarming_does_not_block_drop_database(cluster: LocalCluster) -> None:
-    told = (cluster.pgdata() / "postmaster.pid").read_text().splitlines()
     with psycopg.connect(
-        host=told[4], port=told[3], user=ADMIN, dbname="latin", application_name="boreal_hot_pages"
+        **cluster.admin_address("db-1"),
+        user=ADMIN,
+        dbname="latin",
+        application_name="boreal_hot_pages",
     ) as fetching:
         with cluster.connect() as session:
             session.execute("drop database latin with (force)")

@@ -68,12 +68,8 @@ def _stock() -> Iterator[StockPostgres]:
 
 def administer(cluster: LocalCluster, *statements: str) -> None:
     """Run them at the writer as the internal superuser, by the agent's OS account."""
-    writer = cluster.writer_name()
-    port = (cluster.pgdata(writer) / "postmaster.pid").read_text().splitlines()[3]
-    directory = cluster.directory / writer / "run"
-    with psycopg.connect(
-        host=str(directory), port=int(port), user=ADMIN, dbname=DATABASE, autocommit=True
-    ) as session:
+    address = cluster.admin_address(cluster.writer_name())
+    with psycopg.connect(**address, user=ADMIN, dbname=DATABASE, autocommit=True) as session:
         for statement in statements:
             session.execute(statement.encode())
 

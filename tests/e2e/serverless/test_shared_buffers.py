@@ -37,9 +37,8 @@ def cluster(postgres):
 
 
 def _admin(cluster, name):
-    port, directory = (cluster.pgdata(name) / "postmaster.pid").read_text().splitlines()[3:5]
     return psycopg.connect(
-        host=directory, port=port, user=ADMIN, dbname="postgres", autocommit=True
+        **cluster.admin_address(name), user=ADMIN, dbname="postgres", autocommit=True
     )
 
 

@@ -24,7 +24,7 @@ def archive():
 @pytest.fixture(scope="package")
 def fleet(archive):
     options = ("--readers=0", f"--archive={archive}", "--archive-timeout=1s")
-    with local_cluster(*options, "--setting=shared_buffers=32MB") as running:
+    with local_cluster(*options, "--setting=shared_buffers=32MB", long_path=True) as running:
         yield running
 
 

@@ -13,6 +13,7 @@ from botocore.exceptions import ClientError
 from boreal.client.blue_green import PROVISIONING, SWITCHING_OVER
 from boreal.local.cluster import directory_of
 from boreal.rpc.generated.catalog_pb2 import BlueGreen, BlueGreenChange
+from boreal.system.socket_paths import ShortPaths
 from compute_node.config import ADMIN
 from tests.e2e import rds as calls
 from tests.e2e.backups.helpers import await_restorable, cluster_of, time_text
@@ -123,8 +124,10 @@ def write_on_green(green, statement):
         with green.connect() as session:
             session.execute(f"begin read write; {statement}; commit")
         return
-    socket = str(green.directory / green.writer_name() / "run" / "mysql")
-    with pymysql.connect(unix_socket=socket, user=ADMIN, database="boreal") as admin:
+    with ShortPaths() as short:
+        socket = short.of(green.directory / green.writer_name() / "run" / "mysql")
+        admin = pymysql.connect(unix_socket=str(socket), user=ADMIN, database="boreal")
+    with admin:
         for each in ("set global super_read_only = 0", statement, "commit"):
             rows(admin, each)
         rows(admin, "set global super_read_only = 1")

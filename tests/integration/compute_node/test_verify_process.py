@@ -53,6 +53,7 @@ def wanted(
 ) -> PostgresVerifyJob:
     return PostgresVerifyJob(
         pgdata=postgres.data,
+        socket_dir=postgres.socket_directory,
         identity=None,
         volume=VolumeId("vol-1"),
         epoch=Epoch(1),

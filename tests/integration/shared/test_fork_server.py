@@ -40,6 +40,13 @@ def _wait(condition: Callable[[], bool]) -> None:
 
 
 @pytest.fixture
+def tmp_path(tmp_path: Path) -> Path:
+    """A directory whose path is too long for the address of a Unix socket."""
+    (tmp_path / ("x" * 108)).mkdir()
+    return tmp_path / ("x" * 108)
+
+
+@pytest.fixture
 def processes(tmp_path: Path) -> Iterator[LocalProcesses]:
     (tmp_path / "run").mkdir()
     local = LocalProcesses(tmp_path)

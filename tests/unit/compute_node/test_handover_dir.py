@@ -7,14 +7,13 @@ from pathlib import Path
 import pytest
 
 from boreal.engines.postgres.binaries import PostgresBinaries
-from boreal.errors import BadUsage
 from boreal.system.accounts import Account
+from boreal.system.socket_paths import ShortPaths
 from boreal.types import InstanceName
 from compute_node.config import ComputeConfig
-from compute_node.engines import engine_named
 from compute_node.engines.postgres.server.configuration import (
     prepare_directories,
-    write_configuration,
+    socket_settings,
 )
 from compute_node.incarnation import Incarnation
 from compute_node.status import base_status
@@ -39,11 +38,11 @@ def config(home: Path, shared: Path | None = None, *, handovers: bool = True) ->
 
 
 def prepared(told: ComputeConfig) -> str:
-    """The line of its configuration that says where PostgreSQL's unix sockets are."""
+    """The real paths of the directories in which PostgreSQL is told to create its sockets."""
     prepare_directories(told, ENGINE)
-    write_configuration(told, ENGINE)
-    lines = (told.pgdata / "postgresql.conf").read_text().splitlines()
-    return next(line for line in lines if line.startswith("unix_socket_directories"))
+    with ShortPaths() as short:
+        directories = socket_settings(told, short)["unix_socket_directories"].split(", ")
+        return ", ".join(str(Path(each).resolve()) for each in directories)
 
 
 def advertised(told: ComputeConfig) -> str:
@@ -78,8 +77,3 @@ def test_there_is_no_handover_socket_when_handovers_are_disabled(
     told = config(tmp_path, tmp_path / "shared" if shared else None, handovers=False)
     assert "handover" not in prepared(told).replace(str(tmp_path), "")
     assert advertised(told) == ""
-
-
-def test_a_path_that_is_too_long_for_the_socket_is_refused_at_the_start(tmp_path):
-    with pytest.raises(BadUsage, match="shorter name for the cluster"):
-        engine_named("postgres")(config(tmp_path / ("x" * 80)))

@@ -22,7 +22,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from boreal.concurrency.tasks import TaskGroup
-from boreal.errors import BadUsage, BorealError, Internal, NotMaterializable, StaleEpoch
+from boreal.errors import BorealError, Internal, NotMaterializable, StaleEpoch
 from boreal.system.accounts import Account
 from boreal.types import PAGE_BYTES, BlockNumber, Epoch, Fork, Lsn, PageKey, RelationFork
 from compute_node.engines.postgres.pages.prefetch import MAX_FETCH
@@ -555,11 +555,6 @@ async def test_the_socket_is_private_and_replaces_a_stale_file(path: Path) -> No
         backend = await Backend.connect(path)
         assert await backend.ask() == "P"
         backend.close()
-
-
-async def test_a_path_too_long_for_a_socket_is_refused(path: Path) -> None:
-    with pytest.raises(BadUsage, match="shorter"):
-        await PageService.start(Source(), socket=path / ("x" * 108), account=Account.current())
 
 
 # --- values ---------------------------------------------------------------------------------------

@@ -81,6 +81,16 @@ def link_libraries(config: ComputeConfig, binaries: MysqlBinaries) -> None:
         (directory / name).symlink_to(target.absolute())
 
 
+def sockets(config: ComputeConfig) -> dict[str, Path]:
+    """The agent's sockets to which the plugin connects, by the server option that names each."""
+    return {
+        "aurora_login_socket": config.login_socket,
+        "aurora_replay_socket": replay_socket(config),
+        "aurora_topology_socket": topology_socket(config),
+        "aurora_fault_socket": fault_socket(config),
+    }
+
+
 def options(config: ComputeConfig, *, writer: bool) -> dict[str, str]:
     """The server options that load the plugin."""
     return {
@@ -100,10 +110,6 @@ def options(config: ComputeConfig, *, writer: bool) -> dict[str, str]:
         **binlog.plugin_options(dict(config.settings)),
         "aurora_status_file": str(status_file(config)),
         "aurora_global_status_file": str(global_status_file(config)),
-        "aurora_login_socket": str(config.login_socket),
-        "aurora_replay_socket": str(replay_socket(config)),
-        "aurora_topology_socket": str(topology_socket(config)),
-        "aurora_fault_socket": str(fault_socket(config)),
         "aurora_volume_nodes": str(SIX_WAY.copies),
         "aurora_agent_uid": str(os.geteuid()),
         "aurora_budget_file": str(budget_file(config)),

@@ -32,6 +32,7 @@ from boreal.rpc.generated.compute_pb2 import (
     ImportSource,
 )
 from boreal.rpc.identity import AUTHORITY_FILE
+from boreal.system.socket_paths import ShortPaths
 from compute_node.config import ADMIN, ComputeConfig
 from compute_node.engines.blue_green import NAME, Deployment
 from compute_node.engines.blue_green_comparison import listed
@@ -220,7 +221,9 @@ class MysqlDeployment(Deployment):
 
     def own_server(self) -> MysqlServer:
         """A connection to this writer's own server, as the admin, for comparing tables."""
-        return MysqlServer(ADMIN, unix_socket=str(sql_socket(self._config)))
+        with ShortPaths() as short:
+            path = short.of(sql_socket(self._config))
+            return short.keep_for(MysqlServer(ADMIN, unix_socket=str(path)))
 
     async def blue_server(self, endpoint: str) -> MysqlServer:
         """Green's connection to blue for comparing tables, with the channel's stored password."""

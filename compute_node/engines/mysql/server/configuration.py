@@ -11,6 +11,7 @@ from boreal.engines.mysql.binaries import MysqlBinaries
 from boreal.engines.mysql.parameters import OF_THE_PLUGIN
 from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
 from boreal.system.files import write_atomic
+from boreal.system.socket_paths import ShortPaths
 from compute_node.config import ComputeConfig
 from compute_node.engines.mysql import plugin
 from compute_node.engines.mysql.server import accounts, performance_schema
@@ -144,7 +145,6 @@ def settings_of(config: ComputeConfig, binaries: MysqlBinaries, *, writer: bool)
         "slow_query_log_file": str(ServerLog(config.log_dir, SLOW_QUERY).path),
         "datadir": str(data_directory(config)),
         "tmpdir": str(config.run_dir),
-        "socket": str(sql_socket(config)),
         "pid_file": str(pid_file(config)),
         "bind_address": config.host,
         "port": str(config.postgres_port),
@@ -209,8 +209,12 @@ def _ensure_rsa_keys(config: ComputeConfig, binaries: MysqlBinaries) -> None:
         binaries.account.own(path)
 
 
-def write_configuration(config: ComputeConfig, binaries: MysqlBinaries, *, writer: bool) -> Path:
+def write_configuration(
+    config: ComputeConfig, binaries: MysqlBinaries, short: ShortPaths, *, writer: bool
+) -> Path:
     """Write the option file and the client-facing certificate; return the option file.
+
+    The server must inherit the descriptors of `short`, by which the file names its sockets.
 
     MySQL never gets the node's own key, with which an intruder could impersonate the node.
     """
@@ -222,5 +226,8 @@ def write_configuration(config: ComputeConfig, binaries: MysqlBinaries, *, write
     plugin.link_libraries(config, binaries)
     write_for(binaries, plugin.budget_file(config), bytes(plugin.BUDGET_BYTES))
     path = config.run_dir / "my.cnf"
-    write_for(binaries, path, option_file(settings_of(config, binaries, writer=writer)).encode())
+    settings = settings_of(config, binaries, writer=writer)
+    for option, socket in {"socket": sql_socket(config), **plugin.sockets(config)}.items():
+        settings[option] = str(short.of(socket))
+    write_for(binaries, path, option_file(settings).encode())
     return path

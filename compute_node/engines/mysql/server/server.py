@@ -15,6 +15,7 @@ from boreal.concurrency.waiting import until_beat_s
 from boreal.engines.mysql import system_time_zone
 from boreal.engines.mysql.binaries import MysqlBinaries
 from boreal.errors import ProcessFailed
+from boreal.system.socket_paths import ShortPaths
 from compute_node.config import ComputeConfig, Settings
 from compute_node.engines.mysql.server.configuration import (
     data_directory,
@@ -39,12 +40,13 @@ class Mysqld:
         config: ComputeConfig,
         binaries: MysqlBinaries,
         environment: Mapping[str, str],
+        short: ShortPaths,
         *,
         writer: bool,
         overrides: Settings = (),
     ) -> None:
         """Start `mysqld`. The options in `overrides` replace or add to the user settings in
-        `config`.
+        `config`. It can use the paths that `short` has made.
         """
         self._config = config
         self.binaries = binaries
@@ -54,13 +56,14 @@ class Mysqld:
         settings = dict((*config.settings, *overrides))
         zone = settings.pop(system_time_zone.SETTING, system_time_zone.DEFAULT)
         configured = replace(config, settings=tuple(settings.items()))
-        options = write_configuration(configured, binaries, writer=writer)
+        options = write_configuration(configured, binaries, short, writer=writer)
         self._error_log = ErrorLogCopy(config.log_dir)
         log = f"--log-error={self._error_log.source}"
         self._process = ServerProcess(
             [str(binaries.tool(PROGRAM)), f"--defaults-file={options}", log],
             env=binaries.environment({"TZ": zone, **environment}),
             cwd=data_directory(config),
+            pass_fds=short.descriptors,
             **binaries.account.popen_arguments(),
         )
         self.pid = self._process.pid

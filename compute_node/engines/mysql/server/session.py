@@ -12,6 +12,7 @@ import pymysql
 from pymysql.constants.CR import CR_SERVER_LOST
 
 from boreal.engines.mysql.compared_server import QuietCursor
+from boreal.system.socket_paths import ShortPaths
 from compute_node.config import ADMIN
 
 Row = tuple[Any, ...]
@@ -61,14 +62,15 @@ class Session:
 
     async def _connect(self) -> aiomysql.Connection:
         self.connections += 1
-        return await aiomysql.connect(
-            unix_socket=str(self._socket),
-            user=ADMIN,
-            autocommit=True,
-            charset="utf8mb4",
-            init_command=_SESSION_SETTINGS,
-            cursorclass=QuietCursor,
-        )
+        with ShortPaths() as short:
+            return await aiomysql.connect(
+                unix_socket=str(short.of(self._socket)),
+                user=ADMIN,
+                autocommit=True,
+                charset="utf8mb4",
+                init_command=_SESSION_SETTINGS,
+                cursorclass=QuietCursor,
+            )
 
     def close(self) -> None:
         """Close the connection. The next statement opens a new one."""

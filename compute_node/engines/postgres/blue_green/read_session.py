@@ -22,11 +22,11 @@ from compute_node.engines.postgres.server.admin_session import (
 @asynccontextmanager
 async def read_session(server: AdminSessions, database: str) -> AsyncIterator[Connection]:
     """Open a session of the deployment's role in `database`, over the server's Unix socket."""
-    admin = (await server.session()).info
+    admin = await server.session()  # its `host` is a short path, valid while it is referred to
     connect = connector(
         "",
-        host=admin.host,
-        port=admin.port,
+        host=admin.info.host,
+        port=admin.info.port,
         user=NAME,
         application_name=NAME,
         client_encoding="UTF8",

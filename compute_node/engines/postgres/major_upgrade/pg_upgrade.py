@@ -14,6 +14,7 @@ from typing import Final
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.postgres.settings import render
 from boreal.errors import ProcessFailed
+from boreal.system.socket_paths import ShortPaths
 from compute_node.config import ADMIN, ComputeConfig
 from compute_node.engines.postgres.bundles.initdb import initdb, run_single_user
 from compute_node.engines.postgres.major_upgrade.preserved import Preserved
@@ -74,7 +75,7 @@ class Workspace:
             *(f"--old-bindir={former.home / 'bin'}", f"--old-datadir={self.old}"),
             *(f"--new-bindir={target.home / 'bin'}", f"--new-datadir={self.new}"),
             *(f"--old-options={options}", f"--new-options={options}"),
-            f"--socketdir={self._config.run_dir}",
+            sockets=("--socketdir=", self._config.run_dir),
         )
         if failed:
             explanation = await asyncio.to_thread(self._explanation, said.splitlines())
@@ -92,29 +93,44 @@ class Workspace:
         """
         self._create_root(target)
         await self._create_new(target)
-        options = f"--options=-b -p {port} -k .. -c listen_addresses= -c shared_buffers=16MB"
+        options = f"--options=-b -p {port} -c listen_addresses= -c shared_buffers=16MB"
         failed, said = await self.run(
-            target, "pg_ctl", "start", "--pgdata=new", "--log=log", options
+            target,
+            "pg_ctl",
+            "start",
+            "--pgdata=new",
+            "--log=log",
+            options,
+            sockets=("--options=-k ", self.root),
         )
         if failed:
             said += (self.root / "log").read_text(errors="replace")
             raise ProcessFailed(f"the new version does not start: {said[-_SHOWN_CHARACTERS:]}")
 
     async def run(
-        self, binaries: PostgresBinaries, tool: str, *arguments: str, as_agent: bool = False
+        self,
+        binaries: PostgresBinaries,
+        tool: str,
+        *arguments: str,
+        sockets: tuple[str, Path],
+        as_agent: bool = False,
     ) -> tuple[int, str]:
         """Run a PostgreSQL program in the upgrade's directory, and return its exit code and output.
+
+        `sockets` is the program's option for a directory of Unix sockets, and that directory.
 
         It runs under the server's OS account, or with `as_agent` under the agent's, which it needs
         to log in at the writer. If the call is cancelled, `remove` ends the program.
         """
-        with tempfile.TemporaryFile(dir=self.root) as output:
+        option, directory = sockets
+        with tempfile.TemporaryFile(dir=self.root) as output, ShortPaths() as short:
             code = await ServerProcess(
-                [str(binaries.tool(tool)), *arguments],
+                [str(binaries.tool(tool)), f"{option}{short.of_directory(directory)}", *arguments],
                 env=binaries.environment({"PGOPTIONS": admin_session.OPTIONS}),
                 cwd=self.root,
                 stdout=output,
                 stderr=output,
+                pass_fds=short.descriptors,
                 **({} if as_agent else binaries.account.popen_arguments()),
             ).exited()
             output.seek(0)

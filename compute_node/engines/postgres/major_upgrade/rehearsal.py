@@ -140,8 +140,9 @@ async def _restore(
         target,
         "pg_dumpall",
         *("--schema-only", "--binary-upgrade", "--quote-all-identifiers", "--no-role-passwords"),
-        *(f"--host={config.run_dir}", f"--port={config.postgres_port}", f"--username={ADMIN}"),
+        *(f"--port={config.postgres_port}", f"--username={ADMIN}"),
         *("--no-sync", f"--file={_SCRIPT}"),
+        sockets=("--host=", config.run_dir),
         as_agent=True,
     )
     if failed and _CONCURRENT.search(said):
@@ -153,8 +154,9 @@ async def _restore(
     failed, said = await workspace.run(
         target,
         "psql",
-        *(f"--host={workspace.root}", f"--port={_PORT}", f"--username={ADMIN}"),
+        *(f"--port={_PORT}", f"--username={ADMIN}"),
         *("--no-psqlrc", "--quiet", "--output=/dev/null", f"--file={_SCRIPT}", DATABASE),
+        sockets=("--host=", workspace.root),
     )
     errors = {int(line): text for line, text in _ERROR.findall(said) if _HANDLED not in text}
     if failed and not errors:

@@ -24,6 +24,7 @@ from psycopg import pq
 from boreal.engines import locales
 from boreal.errors import ProcessFailed
 from boreal.observability import logs
+from boreal.system.socket_paths import ShortPaths
 from compute_node.config import ADMIN
 from compute_node.engines.postgres.names import DATABASE
 
@@ -139,25 +140,26 @@ async def open_raw_session(
     A database's name is in the encoding of the database it was created from. psycopg accepts only
     UTF-8 names, so this calls libpq directly. Raises OperationalError.
     """
-    parameters = {
-        "host": str(host),
-        "port": port,
-        "user": ADMIN,
-        "dbname": database,
-        "application_name": application,
-        "client_encoding": "SQL_ASCII",
-        "options": OPTIONS,
-    }
-    uri = f"postgresql://?{urlencode(parameters, quote_via=quote)}"
-    raw = await asyncio.to_thread(pq.PGconn.connect, uri.encode())
-    if raw.status != pq.ConnStatus.OK:
-        message = raw.error_message.decode(errors="backslashreplace")
-        raw.finish()
-        raise psycopg.OperationalError(message)
-    raw.nonblocking = 1
-    connection: Connection = psycopg.AsyncConnection(raw)
-    await connection.set_autocommit(True)
-    return connection
+    with ShortPaths() as short:
+        parameters = {
+            "host": str(short.of_directory(Path(host))),
+            "port": port,
+            "user": ADMIN,
+            "dbname": database,
+            "application_name": application,
+            "client_encoding": "SQL_ASCII",
+            "options": OPTIONS,
+        }
+        uri = f"postgresql://?{urlencode(parameters, quote_via=quote)}"
+        raw = await asyncio.to_thread(pq.PGconn.connect, uri.encode())
+        if raw.status != pq.ConnStatus.OK:
+            message = raw.error_message.decode(errors="backslashreplace")
+            raw.finish()
+            raise psycopg.OperationalError(message)
+        raw.nonblocking = 1
+        connection: Connection = psycopg.AsyncConnection(raw)
+        await connection.set_autocommit(True)
+        return short.keep_for(connection)
 
 
 async def rows(connection: Connection, query: str, *values: object) -> list[tuple[Any, ...]]:
@@ -180,13 +182,15 @@ async def _reopen(connection: Connection) -> bool:
 async def _connect(
     host: Path | str, port: int, application: str, database: str, user: str
 ) -> Connection:
-    return await psycopg.AsyncConnection.connect(
-        host=str(host),
-        port=port,
-        user=user,
-        dbname=database,
-        autocommit=True,
-        application_name=application,
-        client_encoding="UTF8",
-        options=OPTIONS,
-    )
+    with ShortPaths() as short:
+        connection = await psycopg.AsyncConnection.connect(
+            host=str(short.of_directory(Path(host))),
+            port=port,
+            user=user,
+            dbname=database,
+            autocommit=True,
+            application_name=application,
+            client_encoding="UTF8",
+            options=OPTIONS,
+        )
+        return short.keep_for(connection)  # a cancel request goes to the same path

@@ -29,6 +29,7 @@ from boreal.engines.postgres.settings import (
 from boreal.errors import CorruptData
 from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
 from boreal.system.files import make_public_directory
+from boreal.system.socket_paths import ShortPaths
 from compute_node import server_logs
 from compute_node.config import ADMIN, BLUE_GREEN, INTEGRATION, ComputeConfig
 from compute_node.engines.postgres import extension
@@ -95,8 +96,6 @@ def settings_of(config: ComputeConfig, binaries: PostgresBinaries) -> dict[str, 
         **_fixed_defaults(config, binaries.major, asked),
         "listen_addresses": config.host,
         "port": str(config.postgres_port),
-        # The second directory is for connections handed over by the endpoints.
-        "unix_socket_directories": ", ".join(str(path) for path in _socket_dirs(config)),
         # PostgreSQL refuses to decode a segment that it once removed, even if the file is restored.
         # So a reader's leaves that to the agent (`local_wal.py`).
         "wal_keep_size": "1000TB",
@@ -105,10 +104,6 @@ def settings_of(config: ComputeConfig, binaries: PostgresBinaries) -> dict[str, 
         # until their WAL is on a write quorum.
         "synchronous_standby_names": SHIPPER_NAME,
         "superuser_reserved_connections": str(RESERVED),
-        "primary_conninfo": (
-            f"host={config.walsender_dir} port={config.postgres_port} user={ADMIN} "
-            "application_name=boreal_reader"
-        ),
         "recovery_end_command": PLACE_COMMAND,
         "boreal.skip_redo": "on",
         **refusals.settings(asked, like_aurora=config.like_aurora),
@@ -119,6 +114,21 @@ def settings_of(config: ComputeConfig, binaries: PostgresBinaries) -> dict[str, 
         **(CRON_SETTINGS if "pg_cron" in asked.get(PRELOADED, "") else {}),
         **asked,
         PRELOADED: _preloaded(config, binaries, asked.get(PRELOADED, "")),
+    }
+
+
+def socket_settings(config: ComputeConfig, short: ShortPaths) -> dict[str, str]:
+    """The settings that name Unix sockets. They are for the command line of one postmaster, which
+    must inherit the descriptors of `short`.
+    """
+    directories = (short.of_directory(each) for each in _socket_dirs(config))
+    return {
+        # The second directory is for connections handed over by the endpoints.
+        "unix_socket_directories": ", ".join(map(str, directories)),
+        "primary_conninfo": (
+            f"host={short.of_directory(config.walsender_dir)} port={config.postgres_port} "
+            f"user={ADMIN} application_name=boreal_reader"
+        ),
     }
 
 

@@ -16,6 +16,7 @@ from typing import cast
 
 from boreal.errors import BorealError, EngineError, Internal, MalformedRequest, Unreachable
 from boreal.rpc.channel import channel_of
+from boreal.system.socket_paths import ShortPaths
 from boreal.types import Lsn, Timeline, format_lsn, parse_lsn
 from compute_node.engines.postgres.server import protocol
 from compute_node.engines.postgres.server.admin_session import OPTIONS
@@ -63,7 +64,8 @@ class WalStream:
         try:
             async with asyncio.timeout(deadline_s):
                 loop = asyncio.get_running_loop()
-                await loop.create_unix_connection(lambda: connection, str(path))
+                with ShortPaths() as short:
+                    await loop.create_unix_connection(lambda: connection, str(short.of(path)))
                 await connection.start_up(user, application_name)
         except (OSError, TimeoutError) as error:
             raise Unreachable(f"PostgreSQL at {path} cannot be reached: {error!r}") from error

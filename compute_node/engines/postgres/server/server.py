@@ -20,12 +20,14 @@ from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import ProcessFailed
 from boreal.observability import logs
 from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
+from boreal.system.socket_paths import ShortPaths
 from boreal.types import Lsn, parse_lsn, record_end_before
 from compute_node.config import ComputeConfig, Settings
 from compute_node.engines.postgres import extension, shim
 from compute_node.engines.postgres.names import DATABASE
 from compute_node.engines.postgres.server import admin_session, imported
 from compute_node.engines.postgres.server.configuration import (
+    socket_settings,
     write_access,
     write_as_writer,
     write_settings,
@@ -101,23 +103,26 @@ class Postgres:
 
     def start(self) -> None:
         """Start the postmaster. It reads pages through the shim from its first instruction."""
-        ours = shim.environment(
-            self._shim,
-            self._config.page_socket,
-            cache_limited=self._config.cache_bytes > 0,
-            handover=self._config.handover_socket,
-            tls=_client_tls(self._config),
-        )
-        ours[extension.SOCKET_VARIABLE] = str(self._config.login_socket)
-        ours[aws_extensions.SOCKET_VARIABLE] = str(self._config.aws_socket)
-        ours[extension.LOG_VARIABLE] = str(self.log.path)
-        environment = self._binaries.environment(ours)
-        self._process = ServerProcess(
-            [str(self._binaries.tool("postgres")), "-D", str(self._config.pgdata)],
-            env=environment,
-            cwd=self._config.pgdata,
-            **self._binaries.account.popen_arguments(),
-        )
+        config = self._config
+        with ShortPaths() as short:
+            ours = shim.environment(
+                self._shim,
+                short.of(config.page_socket),
+                cache_limited=config.cache_bytes > 0,
+                handover=short.of(config.handover_socket) if config.handover_socket else None,
+                tls=_client_tls(config),
+            )
+            ours[extension.SOCKET_VARIABLE] = str(short.of(config.login_socket))
+            ours[aws_extensions.SOCKET_VARIABLE] = str(short.of(config.aws_socket))
+            ours[extension.LOG_VARIABLE] = str(self.log.path)
+            sockets = [f"--{name}={to}" for name, to in socket_settings(config, short).items()]
+            self._process = ServerProcess(
+                [str(self._binaries.tool("postgres")), "-D", str(config.pgdata), *sockets],
+                env=self._binaries.environment(ours),
+                cwd=config.pgdata,
+                pass_fds=short.descriptors,
+                **self._binaries.account.popen_arguments(),
+            )
 
     async def exited(self) -> int:
         """Wait for the postmaster to end; return its exit code."""

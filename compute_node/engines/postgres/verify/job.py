@@ -22,16 +22,17 @@ from compute_node.verify.findings import NotCompared
 from compute_node.verify.job import VerifyJob
 
 _APPLICATION = "boreal_verify"
-_PORT_LINE, _SOCKET_LINE = 3, 4
+_PORT_LINE = 3
 
 
 class _Postgres:
     """The running PostgreSQL of a data directory, as its pid file describes it."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, socket_dir: Path) -> None:
+        self._directory = socket_dir
         try:
             lines = (path / "postmaster.pid").read_text().splitlines()
-            self._port, self._directory = int(lines[_PORT_LINE]), lines[_SOCKET_LINE]
+            self._port = int(lines[_PORT_LINE])
         except (FileNotFoundError, IndexError) as error:
             raise ProcessFailed("PostgreSQL does not run; verify again once it does") from error
 
@@ -61,10 +62,11 @@ class PostgresVerifyJob(VerifyJob):
     engine = POSTGRES
 
     pgdata: Path
+    socket_dir: Path
 
     async def compare(self) -> AsyncIterator[compute_pb2.VerifyEvent]:
         """Compare every page of every relation."""
-        postgres = _Postgres(self.pgdata)
+        postgres = _Postgres(self.pgdata, self.socket_dir)
         async with (
             self.storage() as storage,
             comparison(self.pgdata, postgres.checkpoint, storage, self.names) as verification,

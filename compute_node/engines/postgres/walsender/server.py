@@ -12,6 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from boreal.observability import logs
+from boreal.system.socket_paths import bind
 from compute_node.engines.postgres.walsender.session import (
     StandbyProgress,
     WalSenderSession,
@@ -42,8 +43,8 @@ class WalSender:
     async def start(cls, source: WalSource, *, socket_dir: Path, port: int) -> WalSender:
         """Listen on `<socket_dir>/.s.PGSQL.<port>` (an old socket file is replaced; mode 0777)."""
         walsender = cls(source, socket_dir / f".s.PGSQL.{port}")
-        walsender._path.unlink(missing_ok=True)
-        walsender._server = await asyncio.start_unix_server(walsender._accept, walsender._path)
+        listener = bind(walsender._path)
+        walsender._server = await asyncio.start_unix_server(walsender._accept, sock=listener)
         walsender._path.chmod(0o777)  # PostgreSQL runs under another account than the agent
         return walsender
 
