@@ -154,13 +154,15 @@ def list_(against: str, engine: str | None) -> None:
     Examples:
       boreal experiment list --engine mysql
     """
-    for each in map(builtin_experiments.read, builtin_experiments.names()):
+    names = builtin_experiments.names()
+    width = max(map(len, names)) + 2
+    for each in map(builtin_experiments.read, names):
         if engine and runner.unsupported(each, engine):
             continue
         if against == "local" and each.needs_disk_image and (lacking := disk_image.unavailable()):
-            click.echo(f"{each.name:<28}(needs {lacking})", err=True)
+            click.echo(f"{each.name:<{width}}(needs {lacking})", err=True)
         elif against == "local" or not container_needs.unsupported(each):
-            click.echo(f"{each.name:<28}{each.description}")
+            click.echo(f"{each.name:<{width}}{each.description}")
 
 
 @main.command()

@@ -1,7 +1,7 @@
 """A YAML reader whose values keep their line numbers, for error messages. Pure.
 
-Only plain integers, decimals, `true`, `false` and `null` are converted; the rest stays text. (YAML
-1.1 would read `no` as a boolean and `12:30` as a number.)
+Only decimal numbers, booleans and null are converted, in the spellings of YAML 1.2; the rest stays
+text. (YAML 1.1, which PyYAML implements, would read `no` as a boolean and `12:30` as a number.)
 """
 
 from __future__ import annotations
@@ -21,8 +21,12 @@ MAX_CHARACTERS = 100_000
 _MAX_DEPTH = 12
 _SHOWN = 60
 _WHOLE = re.compile(r"[-+]?\d{1,18}")
-_DECIMAL = re.compile(r"[-+]?\d{1,18}\.\d{1,18}")
-_WORDS = {"true": True, "false": False, "null": None, "~": None, "": None}
+_DECIMAL = re.compile(r"[-+]?(\d{1,18}(\.\d{0,18})?|\.\d{1,18})([eE][-+]?\d{1,2})?")
+_WORDS = {
+    **dict.fromkeys(("true", "True", "TRUE"), True),
+    **dict.fromkeys(("false", "False", "FALSE"), False),
+    **dict.fromkeys(("null", "Null", "NULL", "~", "")),
+}
 
 
 class _Composer(yaml.SafeLoader):
