@@ -30,15 +30,13 @@ class MysqlDump:
         """
         dump = Dump(())
         with with_progress("checking the dump", self._path) as content:
-            text = Text(content)
-            script = Script(chunks_of(text.content))
+            script = Script(chunks_of(Text(content).content))
             for statement in script:
                 dump.translate(statement)
                 script.backslash_escapes = dump.backslash_escapes
         databases = sorted({name or DEFAULT_DATABASE for name in dump.databases})
         return [
             *map(left_behind, dump.end()),
-            *text.findings(),
             *([] if dump.sections.has_any else [note(UNVERIFIED)]),
             *([note("databases", databases)] if databases else []),
         ]

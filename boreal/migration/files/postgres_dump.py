@@ -44,7 +44,6 @@ class PostgresDump:
         self._path, self._kind = path, kind
         self._capabilities = Capabilities.of(place, major)
         self._plan = DumpPlan()
-        self._text: Text | None = None
 
     def check(self) -> Sequence[Finding]:
         """Report what would be left behind.
@@ -93,7 +92,7 @@ class PostgresDump:
         else:
             with progress(what, size_bytes) as advance, decompressed(self._path, advance) as script:
                 # psql keeps a CR within a string. In a dump, it may have been added later.
-                text = self._text = Text(script, keep_crlf=self._kind is not Kind.PLAIN_DUMP)
+                text = Text(script, keep_crlf=self._kind is not Kind.PLAIN_DUMP)
                 plan = DumpPlan(had_crlf=text.converts_crlf)
                 yield plan, plan.statements(items(text.content))
 
@@ -117,7 +116,6 @@ class PostgresDump:
 
     def _findings(self) -> Iterator[Finding]:
         plan = self._plan
-        yield from self._text.findings() if self._text else ()
         if not plan.sections.has_any:
             yield note(UNVERIFIED)
         yield from plan.roles.findings()

@@ -142,17 +142,14 @@ def test_other_files_are_named(file, content, found):
 
 def test_windows_text():
     def text(content):
-        opened = Text(io.BytesIO(content))
-        whole = opened.content.read()
-        assert not opened.findings()
-        return whole
+        return Text(io.BytesIO(content)).content.read()
 
     assert text(codecs.BOM_UTF8 + DUMP.replace(b"\n", b"\r\n")) == DUMP
     assert text(b"--\n'a\r\nb'") == b"--\n'a\r\nb'"
     across_chunks = b"x" * (CHUNK_BYTES - 1)
     assert text(b"\r\n" + across_chunks + b"\r\n\r\r\n") == b"\n" + across_chunks + b"\n\r\n"
-    with pytest.raises(BadUsage, match="wrong code page"):
-        text(DUMP.decode("cp437").encode("utf-8-sig"))
+    looks_garbled = "MÃ¼ller\n".encode() + b"\xe9"
+    assert text(codecs.BOM_UTF8 + looks_garbled) == looks_garbled
 
 
 @pytest.mark.parametrize("member", [("../out", b"x"), ("/out", b"x"), ("link", "..")])

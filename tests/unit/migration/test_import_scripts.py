@@ -10,14 +10,11 @@ import io
 import pytest
 
 from boreal.errors import BadUsage, BorealError
-from boreal.migration.files.compression import CHUNK_BYTES
 from boreal.migration.files.dump_plan import DumpPlan
 from boreal.migration.files.recognize import Kind, recognize
 from boreal.migration.files.script import items
-from boreal.migration.files.text import Text
 from boreal.migration.mysql.dump import Dump
 from boreal.migration.mysql.script import Script
-from boreal.migration.source import Severity
 
 BODY = b"CREATE TABLE t (a int);\nINSERT INTO t VALUES\n(1),\n(2);\n"
 SAVE = b"/*!40101 SET @OLD_CHARACTER_SET_CLIENT=@@CHARACTER_SET_CLIENT */;\n"
@@ -46,12 +43,6 @@ def for_mysql(text):
 
 def for_postgres(text):
     return [(name, step.text) for name, step in DumpPlan().statements(items(io.BytesIO(text)))]
-
-
-def findings(content):
-    text = Text(io.BytesIO(content))
-    text.content.read()
-    return text.findings()
 
 
 @pytest.mark.parametrize("program", EXPORTS)
@@ -135,18 +126,3 @@ def test_a_scripts_syntax_tells_its_engine(tmp_path, text, kind):
     (tmp_path / "file").write_bytes(text)
     assert recognize(tmp_path / "file") is kind
     assert recognize(tmp_path / "file", engine="mysql") is Kind.MYSQL_SCRIPT
-
-
-@pytest.mark.parametrize("code_page", ["cp437", "cp850", "cp866", "cp1251", "cp1252", "latin-1"])
-def test_garbled_text_is_noticed_without_a_byte_order_mark(code_page):
-    garbled = "é Müller".encode().decode(code_page).encode()
-    for before_chunk_end in range(5):
-        (found,) = findings(b"\n" + b" " * (CHUNK_BYTES - before_chunk_end) + garbled)
-        assert (found.severity, "line 2" in found.text) == (Severity.LEFT_BEHIND, True)
-
-
-def test_sound_text_is_not_taken_for_garbled():
-    for text in ("SÃO PAULO", "Größe", "тон\nПривет", "東京", "├── a"):
-        assert not findings(text.encode("utf-8-sig"))
-    assert not findings("Zoë Ray".encode("latin-1"))
-    assert [each.severity for each in findings("Zoë ZoÃ«".encode())] == [Severity.NOTE]
