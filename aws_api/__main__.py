@@ -51,6 +51,7 @@ from boreal.rpc.generated.catalog_pb2 import Placement
 from boreal.rpc.identity import AUTHORITY_FILE, Identity
 from boreal.rpc.options import identity_options, take_identity
 from boreal.security.access_keys import AccessKeys
+from boreal.system import user_text
 from boreal.system.port_range import parse_port_range
 
 _MIGRATION_ATTEMPTS = 240
@@ -349,7 +350,7 @@ def main(
         if identity:
             config = replace(config, certificate=identity.public_context())
         deployment = Deployment(
-            password=password_file.read_text().strip(),
+            password=user_text.read_password(password_file),
             parameters=_parameters(PostgresParameters(engine_dir or data_dir / ENGINE)),
             manages_password=True,
             public_url=public_url,

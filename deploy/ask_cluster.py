@@ -13,6 +13,7 @@ from pathlib import Path
 import click
 
 from boreal.names import connection_string
+from boreal.system import user_text
 
 _ATTEMPTS, _RETRY_S = 120, 0.5
 
@@ -42,7 +43,7 @@ def main(cluster: str, expect: str, dsn: tuple[str, int] | None) -> None:
             f"This cluster has the engine {engine}, which cannot be changed. Add a cluster with "
             "RUNTIME=docker, or delete all data: make compose-down ARGS=--volumes"
         )
-    password = Path(os.environ["BOREAL_PASSWORD_FILE"]).read_text().strip()
+    password = user_text.read_password(Path(os.environ["BOREAL_PASSWORD_FILE"]))
     click.echo(connection_string(engine, *dsn, password) if dsn else engine)
 
 

@@ -6,10 +6,10 @@ from dataclasses import replace
 from pathlib import Path
 
 from boreal.errors import BadUsage
+from boreal.system import user_text
 from lab import runner
 from lab.document import MAX_CHARACTERS, suggestion
 from lab.experiment import Experiment, WorkloadSpec, parse
-from lab.text_file import read_text
 from lab.workloads import KINDS
 from lab.workloads.group import workload
 
@@ -34,7 +34,7 @@ def text(name: str) -> str:
 
 def file_text(path: Path) -> str:
     """The YAML text of a user's file."""
-    return read_text(path, _MAX_BYTES)
+    return user_text.read(path, _MAX_BYTES)
 
 
 def read(name: str, engine: str | None = None) -> Experiment:

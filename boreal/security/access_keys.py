@@ -6,6 +6,7 @@ import json
 from pathlib import Path
 
 from boreal.errors import BadUsage
+from boreal.system import user_text
 
 
 def read(path: Path) -> dict[str, str]:
@@ -14,14 +15,9 @@ def read(path: Path) -> dict[str, str]:
     Raises OSError, and BadUsage with the file and the line. No message quotes the file: it may go
     to a caller who has no key.
     """
-    data = path.read_bytes()
-    encoding = json.detect_encoding(data)  # Windows tools write a byte order mark, or UTF-16
+    text = user_text.read(path)
     try:
-        text = data.decode(encoding)
         content = json.loads(text)
-    except UnicodeDecodeError as error:
-        before = error.object[: error.start].decode(encoding, errors="replace")
-        raise _invalid(path, before, "the text is not UTF-8") from None
     except json.JSONDecodeError as error:
         raise _syntax_error(path, error) from None
     except (ValueError, RecursionError):

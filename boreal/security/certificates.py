@@ -367,6 +367,8 @@ def _read_certificate(path: Path) -> x509.Certificate | None:
         return x509.load_pem_x509_certificate(path.read_bytes())
     except FileNotFoundError:
         return None
+    except ValueError:
+        raise _not_pem(path, "a certificate") from None
 
 
 def _write_certificate(path: Path, certificate: x509.Certificate) -> None:
@@ -379,9 +381,18 @@ def _read_key(path: Path) -> ec.EllipticCurvePrivateKey | None:
         key = load_pem_private_key(path.read_bytes(), password=None)
     except FileNotFoundError:
         return None
+    except (ValueError, TypeError):  # the latter for a key with a passphrase
+        raise _not_pem(path, "a key without a passphrase") from None
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise BadUsage(f"{path} is no elliptic-curve key; remove it, and it is made anew")
     return key
+
+
+def _not_pem(path: Path, what: str) -> BadUsage:
+    return BadUsage(
+        f"{path} is not {what} in PEM format, saved as ASCII. TLS libraries read no other "
+        "encoding, such as UTF-16; put the original file back"
+    )
 
 
 def _write_key(path: Path, key: ec.EllipticCurvePrivateKey) -> None:

@@ -52,6 +52,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from boreal.errors import BadUsage, CorruptData
+from boreal.system import user_text
 from boreal.system.files import write_atomic
 
 KEY_BYTES: Final = 32
@@ -291,12 +292,13 @@ def parse_key(text: bytes, source: str) -> bytes:
 
 
 def _parse_keys(text: bytes, source: str) -> list[bytes]:
-    return [_parse_line(line, source) for line in text.split() or [b""]]
+    lines = user_text.decode(text, source, strict=False).split()
+    return [_parse_line(line, source) for line in lines or [""]]
 
 
-def _parse_line(text: bytes, source: str) -> bytes:
+def _parse_line(text: str, source: str) -> bytes:
     try:
-        key = bytes.fromhex(text.decode()) if len(text) == 2 * KEY_BYTES else _from_base64(text)
+        key = bytes.fromhex(text) if len(text) == 2 * KEY_BYTES else _from_base64(text)
     except (ValueError, binascii.Error):
         key = b""
     if len(key) != KEY_BYTES:
@@ -307,7 +309,7 @@ def _parse_line(text: bytes, source: str) -> bytes:
     return key
 
 
-def _from_base64(text: bytes) -> bytes:
+def _from_base64(text: str) -> bytes:
     return base64.b64decode(text, validate=True)
 
 

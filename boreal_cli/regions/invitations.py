@@ -20,6 +20,7 @@ from boreal.operations.printable import printable
 from boreal.operations.regions import links
 from boreal.operations.reporter import Reporter
 from boreal.rpc.generated.regions_pb2 import Link
+from boreal.system import user_text
 
 _LARGEST_BYTES: Final = 65_536
 _ADDRESS: Final = re.compile(r"([A-Za-z0-9_.-]{1,253}):([0-9]{1,5})")
@@ -27,12 +28,11 @@ _ADDRESS: Final = re.compile(r"([A-Za-z0-9_.-]{1,253}):([0-9]{1,5})")
 
 def read(path: Path) -> Link:
     """Read the invitation in a file. Raises BadUsage if it holds none."""
-    with path.open("rb") as file:
-        content = file.read(_LARGEST_BYTES)
+    text = user_text.read(path, _LARGEST_BYTES, strict=False)
     try:
-        link = json_format.Parse(content.decode(), Link())
+        link = json_format.Parse(text, Link())
         problem = "" if link.fleet and link.address and link.authority else "it is incomplete"
-    except (json_format.ParseError, UnicodeDecodeError) as error:
+    except json_format.ParseError as error:
         problem = printable(str(error)[:120])
     if problem:
         raise BadUsage(f"{path} is not what `boreal global invite` prints: {problem}")

@@ -25,6 +25,7 @@ from boreal.operations.aws import environment
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.rpc.identity import AUTHORITY_FILE
 from boreal.security.salted_password import salted
+from boreal.system import user_text
 from boreal.system.environment import own_conninfo
 from boreal_cli.login import Login
 
@@ -76,7 +77,7 @@ def _from_file() -> list[str]:
     The image sets the variable in every container, also in those that lack the file.
     """
     path = Path(os.environ.get(_FILE_VARIABLE, ""))
-    return [path.read_text().strip()] if path.is_file() else []
+    return [user_text.read_password(path)] if path.is_file() else []
 
 
 def _from_secrets(place: RemoteCluster, owners: Sequence[str]) -> dict[str, list[str]]:

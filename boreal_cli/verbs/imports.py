@@ -10,6 +10,7 @@ from boreal.client.durations import Duration
 from boreal.errors import BadUsage
 from boreal.model.capacity import CapacityRange
 from boreal.names import ENGINE_TITLES, ENVIRONMENT_PREFIX, check_name
+from boreal.system import user_text
 from boreal_cli.backup_options import retention_option
 from boreal_cli.capacity_options import capacity_option
 from boreal_cli.common import data_dir_option, not_empty, on_command_line, place_of
@@ -161,7 +162,7 @@ def import_(
             raise BadUsage(
                 f"--{option.replace('_', '-')} is for the start of an import, with --from"
             )
-    password = master_password_file.read_text().strip() if master_password_file else ""
+    password = user_text.read_password(master_password_file) if master_password_file else ""
     destination = Destination(place=place_of(data_dir), name=name, master_password=password)
     command = Command(destination=destination, given=source, yes=yes, as_json=as_json)
     context.with_resource(reporting_to(Terminal(err=as_json)))

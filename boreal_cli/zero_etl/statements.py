@@ -14,6 +14,7 @@ from boreal.client.warehouse import DEFAULT_WORKGROUP, Finished, StatementFailed
 from boreal.errors import BadUsage, BorealError
 from boreal.operations.interrupt import interrupt_on_termination, on_interrupt
 from boreal.operations.printable import printable
+from boreal.system import user_text
 from boreal_cli.zero_etl.results import Layout, as_table
 from boreal_cli.zero_etl.session import Session
 
@@ -41,10 +42,7 @@ def read(statement: str | None, file: BinaryIO | None) -> str:
         raise BadUsage('give a statement, as in: boreal warehouse sql "select 1"')
     if len(raw) > _MAX_BYTES:
         raise BadUsage("the statement is longer than 1 MiB")
-    try:
-        text = raw.decode("utf-8-sig")
-    except UnicodeDecodeError as error:
-        raise BadUsage(f"the statement is not UTF-8, at byte {error.start}") from error
+    text = user_text.decode(raw, "the statement")
     if not text.strip():
         raise BadUsage("the statement is empty")
     return text

@@ -33,6 +33,7 @@ from boreal.rpc.generated import (
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
 from boreal.security.key_options import key_options, keys_of
+from boreal.system import user_text
 from boreal.system.files import make_private_directory
 from compute_node.replicator.backups import Backups
 from compute_node.replicator.config import ARCHIVE_TIMEOUT_S, ReplicatorConfig
@@ -118,10 +119,7 @@ def _advertised(listen_at: str, address: str, *, insecure: bool) -> str:
 def _read_password(path: Path | None) -> str:
     if path is None:
         raise BadUsage("--region-listen needs --password-file")
-    try:
-        return path.read_text().strip()
-    except (OSError, UnicodeDecodeError) as error:
-        raise BadUsage(f"cannot read --password-file {path}: {error}") from error
+    return user_text.read_password(path)
 
 
 @click.command(context_settings={"auto_envvar_prefix": ENVIRONMENT_PREFIX})

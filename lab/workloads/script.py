@@ -9,8 +9,8 @@ from random import Random
 from types import MappingProxyType
 
 from boreal.errors import BadUsage
+from boreal.system import user_text
 from lab.sessions import Session
-from lab.text_file import read_text
 from lab.workloads.workload import Step, Workload
 
 _MAX_BYTES = 64 * 1024 * 1024
@@ -27,7 +27,7 @@ class Script(Workload):
         super().__init__(name=name, options=options, seed=seed)
         path = Path(self.options["file"])
         try:
-            text = read_text(path, _MAX_BYTES)
+            text = user_text.read(path, _MAX_BYTES)
         except (OSError, ValueError) as error:
             raise BadUsage(f"workload {name}: its `file` can't be read: {error}") from error
         if _NO_STATEMENT.fullmatch(text):

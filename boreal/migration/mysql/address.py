@@ -12,6 +12,7 @@ from urllib.parse import parse_qsl, quote, unquote, urlsplit
 
 from boreal.errors import BadUsage
 from boreal.migration.mysql.session import Session
+from boreal.system import user_text
 
 _FORM = "mysql://USER[:PASSWORD]@HOST[:PORT][?ssl-mode=MODE][&ssl-ca=FILE]"
 _VERIFYING_MODES = ("VERIFY_CA", "VERIFY_IDENTITY")
@@ -51,7 +52,7 @@ class Address:
         if not self.ssl_ca:
             return ""
         try:
-            certificates = _CERTIFICATE.findall(Path(self.ssl_ca).read_text("latin-1"))
+            certificates = _CERTIFICATE.findall(user_text.read(Path(self.ssl_ca), strict=False))
         except OSError as error:
             raise BadUsage(f"cannot read ssl-ca, {self.ssl_ca}: {error.strerror}") from None
         if not certificates:

@@ -36,7 +36,9 @@ boreal psql --cluster app -c 'create table seeded ()'
 @pytest.fixture(scope="module")
 def fleet(tmp_path_factory):
     scripts = tmp_path_factory.mktemp("init")
-    (scripts / "1.sql").write_text("create table ran (n int); insert into ran values (1)")
+    (scripts / "1.sql").write_bytes(
+        b"\xef\xbb\xbfcreate table ran (n int);\r\ninsert into ran values (1)"
+    )
     (scripts / "2.sql.gz").write_bytes(gzip.compress(b"insert into ran values (2);"))
     (scripts / "3.sh").write_text(CREATE)
     (scripts / "4.sql").write_text(

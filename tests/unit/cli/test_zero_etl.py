@@ -91,7 +91,7 @@ def test_the_status_escapes_names_and_reasons():
     ("arguments", "stdin", "message"),
     [
         (["warehouse", "sql"], b" \n", "is empty"),
-        (["warehouse", "sql"], b"select '\xff'", "not UTF-8, at byte 8"),
+        (["warehouse", "sql"], b"select '\xff'", "line 1: this is not UTF-8"),
         pytest.param(["warehouse", "sql"], b"x" * (2 << 20), "longer than 1 MiB", id="a dump"),
         (["warehouse", "sql", "select 1", "--file=-"], b"", "not both"),
         (["warehouse", "sql", "select 1", "--csv", "--json"], b"", "not both"),

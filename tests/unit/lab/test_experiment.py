@@ -9,9 +9,11 @@ import re
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 from boreal.errors import BadUsage
-from lab import builtin_experiments
+from lab import builtin_experiments, document
+from lab.__main__ import main
 from lab.deployment_options import DeploymentOptions
 from lab.experiment import ExpectationSpec, Experiment, parse
 from lab.faults_spec import Action, FaultKind
@@ -145,6 +147,26 @@ def test_an_invalid_file_is_refused(text: str, told: str) -> None:
     assert told in refusal.value.message
 
 
+@pytest.mark.parametrize(
+    ("written", "value"),
+    [
+        *((word, True) for word in ("true", "True", "TRUE")),
+        *((word, False) for word in ("false", "False", "FALSE")),
+        *((word, None) for word in ("null", "Null", "NULL", "~")),
+        *(("1e3", 1000.0), (".5", 0.5), ("5.", 5.0), ("-2.5E-1", -0.25), ("+08", 8)),
+        *(('"False"', "False"), ("no", "no"), ("1e999", "1e999"), (".", ".")),
+    ],
+)
+def test_values_are_read_as_in_yaml_1_2(written: str, value: object) -> None:
+    found = document.read(f"a: {written}", "it").plain()["a"]
+    assert (found, type(found)) == (value, type(value))
+
+
+def test_the_list_has_space_after_each_name() -> None:
+    listed = CliRunner().invoke(main, ["list"]).output.splitlines()
+    assert [line.split()[0] for line in listed] == builtin_experiments.names()
+
+
 def test_text_stays_text() -> None:
     found = _parse(
         f"description: '[red]<b>'\n{_BEGINNING.replace('ledger', 'no')}".replace(
@@ -185,7 +207,7 @@ def test_a_script_is_found_beside_the_experiment_and_else_in_the_current_directo
     assert _statements(name) == b"select 2"
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le"])
 def test_a_script_reaches_the_server_without_its_byte_order_mark(
     tmp_path: Path, encoding: str
 ) -> None:
@@ -202,7 +224,7 @@ def test_a_script_reaches_the_server_without_its_byte_order_mark(
         (b"\xef\xbb\xbf\r\n", "is empty"),
         (b"-- select 1;\n/* later\n*/ ;", "is empty"),
         (b"select 1;\nselect '\xe9'", "load.sql, line 2: .* UTF-8"),
-        ("select 1".encode("utf-16-le"), "load.sql, line 1: .* UTF-8"),
+        (b"select 1\0", "load.sql, line 1: .* UTF-8"),
     ],
 )
 def test_a_script_that_cannot_run_is_refused(

@@ -39,7 +39,7 @@ def test_a_byte_order_mark_is_accepted(tmp_path: Path, encoding: str) -> None:
 def test_a_mistake_is_located(tmp_path: Path, content: bytes, line: int, reason: str) -> None:
     path = tmp_path / "keys.json"
     path.write_bytes(content)
-    with pytest.raises(BadUsage, match=f"keys.json, line {line}, .*{reason}") as raised:
+    with pytest.raises(BadUsage, match=f"keys.json, line {line}[,:] .*{reason}") as raised:
         AccessKeys(path).secret_of("A")
     assert "hush" not in raised.value.message
 
