@@ -15,12 +15,7 @@ from boreal.errors import BadUsage, NotNow, UnknownOutcome, Unreachable
 
 _REQUIRED: Final = ("AWS_ENDPOINT_URL", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_REGION")
 _CONFIG: Final = Config(
-    retries={"total_max_attempts": 1},
-    connect_timeout=5,
-    read_timeout=120,
-    proxies={},
-    use_fips_endpoint=False,
-    use_dualstack_endpoint=False,
+    retries={"total_max_attempts": 1}, connect_timeout=5, read_timeout=120, proxies={}
 )
 _UPGRADE: Final = (
     f". It is newer than the installed botocore, {botocore.__version__}: upgrade botocore, or "

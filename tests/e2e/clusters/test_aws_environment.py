@@ -10,13 +10,11 @@ import os
 import shutil
 import subprocess
 import sys
-from contextlib import closing
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
 
-from boreal.client.aws import AwsClient
 from tests.support import aws_recorder
 from tests.support.aws_account import Account
 from tests.support.name_sandbox import opened_sandbox
@@ -137,10 +135,3 @@ def test_a_shell_that_outlives_its_fleet_does_not_call_aws(environment_after, ca
     signers, output = call(variables, *IN_US_EAST_1)
     assert signers == []
     assert "Evaluate `boreal aws-env` again" in output
-
-
-@pytest.mark.parametrize("name", ["AWS_USE_FIPS_ENDPOINT", "AWS_USE_DUALSTACK_ENDPOINT"])
-def test_boreals_own_client_ignores_the_setting(name, api, monkeypatch):
-    monkeypatch.setenv(name, "true")
-    with closing(AwsClient(api)) as client:
-        assert client.call("sts", "get_caller_identity")["Account"] == "111122223333"
