@@ -1,9 +1,4 @@
-"""A store's credentials and address, from the environment and the providers' usual files.
-
-`boreal aws-env` sets AWS_ENDPOINT_URL, a key pair and a region for Boreal's own API. So
-AWS_ENDPOINT_URL is never taken for S3, and while it names another endpoint than the archive's, the
-key pair and the region beside it are ignored too.
-"""
+"""A store's credentials and address, from the environment and the providers' usual files."""
 
 from __future__ import annotations
 
@@ -12,11 +7,14 @@ import os
 import re
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
 from boreal.archive.url import parse_url
 from boreal.errors import ArchiveDenied, BadUsage
+
+if TYPE_CHECKING:
+    from boreal.archive.aws_settings import AwsSettings
 
 _OWN: Final = {
     "endpoint": "BOREAL_ARCHIVE_ENDPOINT",
@@ -38,7 +36,7 @@ _AZURE: Final = {
     "endpoint": (_OWN["endpoint"], "AZURE_STORAGE_ENDPOINT"),
 }
 _OPTIONS: Final = {
-    "s3": set(_OWN),
+    "s3": {*_OWN, "authorities"},
     "gs": {"endpoint", "service_account_key", "application_credentials"},
     "az": set(_AZURE),
 }
@@ -77,10 +75,7 @@ class CredentialSource:
 
     def __init__(self, scheme: str) -> None:
         self._scheme = scheme
-        self._refreshable: Any = None
-        """The cached botocore credentials of an IAM role, which renew themselves before they
-        expire.
-        """
+        self._aws: AwsSettings | None = None
 
     def current(self) -> dict[str, str]:
         """Look up the store's credentials and address now. It may block, and raises
@@ -98,49 +93,15 @@ class CredentialSource:
         return {option: value for option, value in found.items() if value}
 
     def _s3(self) -> dict[str, str]:
+        from boreal.archive.aws_settings import AwsSettings  # botocore takes 0.2 s
+
         own = {option: _first(name) for option, name in _OWN.items()}
-        own["endpoint"] = own["endpoint"] or _first("AWS_ENDPOINT_URL_S3")
-        foreign = _first("AWS_ENDPOINT_URL").rstrip("/") not in ("", own["endpoint"].rstrip("/"))
-        if not foreign:
-            own["region"] = own["region"] or _first("AWS_REGION", "AWS_DEFAULT_REGION")
         if bool(own["access_key_id"]) != bool(own["secret_access_key"]):
             raise ArchiveDenied(
                 f"set both {_OWN['access_key_id']} and {_OWN['secret_access_key']}, or neither"
             )
-        return own if own["access_key_id"] else self._from_botocore(own, foreign=foreign)
-
-    def _from_botocore(self, own: Mapping[str, str], *, foreign: bool) -> dict[str, str]:
-        import botocore.session  # takes 0.2 s
-        from botocore.credentials import RefreshableCredentials
-        from botocore.exceptions import BotoCoreError, ClientError
-
-        try:
-            session = botocore.session.Session()
-            profile = session.get_scoped_config()
-            if foreign:
-                session.set_config_variable("ignore_configured_endpoint_urls", value=True)
-                chain = session.get_component("credential_provider")
-                chain.remove("env")
-            credentials = self._refreshable or session.get_credentials()
-            if credentials is None:
-                return {}
-            frozen = credentials.get_frozen_credentials()
-        except (BotoCoreError, ClientError, OSError, ValueError, RuntimeError) as error:
-            self._refreshable = None
-            # Not the error's text: it may quote a file's line or a credential process's output.
-            raise ArchiveDenied(
-                f"the AWS credentials cannot be loaded ({type(error).__name__}): "
-                "`aws sts get-caller-identity` says why"
-            ) from None
-        if isinstance(credentials, RefreshableCredentials):
-            self._refreshable = credentials
-        return {
-            "endpoint": own["endpoint"] or profile.get("endpoint_url", ""),
-            "region": own["region"] or profile.get("region", ""),
-            "access_key_id": frozen.access_key,
-            "secret_access_key": frozen.secret_key,
-            "session_token": frozen.token,
-        }
+        self._aws = self._aws or AwsSettings()
+        return self._aws.complete(own)
 
 
 def check_options(scheme: str, options: Mapping[str, str]) -> None:

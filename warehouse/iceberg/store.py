@@ -170,7 +170,8 @@ class TableStore:
 
     async def _has_other_files(self) -> bool:
         async for each in self._store.list(""):
-            if not each.name.lstrip("/").startswith(f"{_OWNERS}/"):
+            is_folder = self._location.scheme != "file" and not each.size_bytes
+            if not is_folder and not each.name.lstrip("/").startswith(f"{_OWNERS}/"):
                 return True
         return False
 

@@ -8,7 +8,10 @@ import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from datetime import timedelta
+from ipaddress import ip_address
 from typing import Any, Final
+from urllib.parse import urlsplit
+from urllib.request import getproxies
 
 from obstore.exceptions import BaseError, PermissionDeniedError, UnauthenticatedError
 from obstore.store import AzureStore, GCSStore, S3Store
@@ -95,6 +98,8 @@ class Bucket:
                         meta["path"], meta["size"], int(meta["last_modified"].timestamp() * 1e6)
                     )
                     for meta in page
+                    # The S3 console stores an empty object for a folder.
+                    if meta["size"] or meta["path"].strip("/") != prefix
                 ]
 
     async def delete(self, names: Sequence[str]) -> None:
@@ -187,8 +192,11 @@ def _client(location: Location, options: Mapping[str, str], *, given: bool) -> _
             "allow_http": options.get("endpoint", "").startswith("http://"),
             "connect_timeout": timedelta(seconds=5),
             "timeout": timedelta(minutes=10),  # `Store` sets the deadline, by the object's size
+            **_proxy_options(options.get("endpoint", "")),
         },
     }
+    if "authorities" in options:
+        common["client_options"]["root_certificate"] = options["authorities"]
     try:
         if location.scheme == "s3":
             return _s3_client(location.bucket, options, common)
@@ -204,6 +212,23 @@ def _client(location: Location, options: Mapping[str, str], *, given: bool) -> _
             f"the credentials for {location} are malformed or incomplete: "
             f"{REMEDIES[location.scheme]}"
         ) from None
+
+
+def _proxy_options(endpoint: str) -> dict[str, str]:
+    """The client options that bypass the user's proxy for a store that it cannot reach: one on
+    loopback, or one whose name has no domain, as a container's.
+
+    obstore takes exceptions only together with a proxy, which an identity provider may need.
+    """
+    host, proxies = urlsplit(endpoint).hostname or "", getproxies()
+    try:
+        is_local = ip_address(host).is_loopback
+    except ValueError:
+        is_local = bool(host) and "." not in host.removesuffix(".localhost")
+    proxy = proxies.get("https") or proxies.get("http") or proxies.get("all")
+    if not (is_local and proxy):
+        return {}
+    return {"proxy_url": proxy, "proxy_excludes": f"{host},{proxies.get('no', '')}"}
 
 
 def _azure_client(
@@ -230,9 +255,7 @@ def _s3_client(bucket: str, options: Mapping[str, str], common: Mapping[str, Any
     """Create an S3 client with every option set, since obstore fills the others from AWS_*
     variables.
     """
-    region = options.get("region", "us-east-1")
-    domain = "amazonaws.com.cn" if region.startswith("cn-") else "amazonaws.com"
-    endpoint = options.get("endpoint", f"https://s3.{region}.{domain}")
+    region, endpoint = options["region"], options["endpoint"]
     credential: Any = {
         "access_key_id": options["access_key_id"],
         "secret_access_key": options["secret_access_key"],

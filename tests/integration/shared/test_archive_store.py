@@ -11,23 +11,31 @@ import base64
 import json
 import os
 import resource
+import ssl
 import stat
 import traceback
+from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
+import certifi
 import pytest
 
 from boreal.archive.credentials import CredentialSource, credentials_for
 from boreal.archive.store import Store
 from boreal.errors import ArchiveDenied, ArchiveFull, ArchiveUnreachable, BadUsage, MissingObject
+from boreal.local import aws
+from boreal.security import certificates
+from boreal.system.environment import AWS_SWITCHES
 
 
 @pytest.fixture(autouse=True)
 def environment(monkeypatch, tmp_path):
     """No credentials but those that a test sets, and no metadata service."""
     for name in list(os.environ):
-        if name.startswith(("AWS_", "AZURE_", "GOOGLE_", "BOREAL_ARCHIVE")):
+        if name.startswith(
+            ("AWS_", "AZURE_", "GOOGLE_", "BOREAL_ARCHIVE")
+        ) or name.lower().endswith("_proxy"):
             monkeypatch.delenv(name)
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
@@ -35,9 +43,9 @@ def environment(monkeypatch, tmp_path):
     return lambda **variables: [monkeypatch.setenv(*each) for each in variables.items()]
 
 
-@pytest.fixture
-async def server(environment):
-    """The archive's endpoint. It answers `status` with the error `code`, or never for None."""
+@asynccontextmanager
+async def recording_server(tls=None):
+    """An HTTP server that answers `status` with the error `code`, or never for None."""
     state = SimpleNamespace(status=200, code="", requests=[])
 
     async def answer(reader, writer):
@@ -53,8 +61,16 @@ async def server(environment):
         finally:
             writer.close()
 
-    async with await asyncio.start_server(answer, "127.0.0.1", 0) as listening:
-        state.url = f"http://127.0.0.1:{listening.sockets[0].getsockname()[1]}"
+    async with await asyncio.start_server(answer, "127.0.0.1", 0, ssl=tls) as listening:
+        scheme = "https" if tls else "http"
+        state.url = f"{scheme}://127.0.0.1:{listening.sockets[0].getsockname()[1]}"
+        yield state
+
+
+@pytest.fixture
+async def server(environment):
+    """The archive's endpoint."""
+    async with recording_server() as state:
         environment(BOREAL_ARCHIVE_ENDPOINT=state.url)
         yield state
 
@@ -175,6 +191,78 @@ async def test_the_variables_of_boreals_own_api_are_not_used(server, environment
     assert credentials_for(store.url)["access_key_id"] == "API"
 
 
+WORK = "[profile work]\naws_access_key_id=WORK\naws_secret_access_key=SECRET\nregion=us-east-2\n"
+SERVICES = "services=own\n[services own]\ns3 =\n  endpoint_url = https://section.test\n"
+AFTER_AWS_ENV = {
+    **aws.environment("http://127.0.0.1:1", "API", "API"),
+    **AWS_SWITCHES,
+    "AWS_PROFILE_FOR_BOREAL_ARCHIVE": "work",
+}
+
+
+@pytest.mark.parametrize("shell", [{"AWS_PROFILE": "work"}, AFTER_AWS_ENV])
+@pytest.mark.parametrize(
+    ("settings", "variables", "endpoint"),
+    [
+        ("", {}, "https://s3.us-east-2.amazonaws.com"),
+        ("", {"BOREAL_ARCHIVE_REGION": "cn-north-1"}, "https://s3.cn-north-1.amazonaws.com.cn"),
+        ("use_fips_endpoint=true", {}, "https://s3-fips.us-east-2.amazonaws.com"),
+        ("endpoint_url=https://profile.test", {}, "https://profile.test"),
+        (SERVICES, {}, "https://section.test"),
+        (SERVICES, {"AWS_ENDPOINT_URL_S3": "https://variable.test"}, "https://variable.test"),
+        (SERVICES, {"BOREAL_ARCHIVE_ENDPOINT": "https://own.test"}, "https://own.test"),
+    ],
+)
+def test_the_address_of_s3_is_that_of_boto3(
+    environment, tmp_path, shell, settings, variables, endpoint
+):
+    """No request is made."""
+    (tmp_path / ".aws" / "config").write_text(WORK + settings)
+    environment(**shell, **variables)
+    found = credentials_for("s3://bucket")
+    assert (found["endpoint"], found["access_key_id"]) == (endpoint, "WORK")
+
+
+async def test_a_store_is_verified_with_the_ca_bundle(environment, tmp_path):
+    for name in ("company", "other"):
+        certificates.issue(tmp_path / name, ["s3"])
+    own_key(environment)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(tmp_path / "company/s3/server.crt", tmp_path / "company/s3/server.key")
+    async with recording_server(tls) as server:
+        environment(BOREAL_ARCHIVE_ENDPOINT=server.url)
+        for bundle, kind, text in [
+            ("missing", ArchiveDenied, "cannot read .*AWS_CA_BUNDLE"),
+            ("company/s3/server.key", ArchiveDenied, "has no certificate"),
+            ("other/ca.crt", ArchiveUnreachable, "not trusted"),
+        ]:
+            environment(AWS_CA_BUNDLE=str(tmp_path / bundle))
+            with pytest.raises(kind, match=text):
+                await Store("s3://bucket").put("a", b"")
+        assert server.requests == []
+        both = certifi.contents() + (tmp_path / "company/ca.crt").read_text()
+        (tmp_path / "bundle").write_text(f"# Société\n{both}")
+        environment(AWS_CA_BUNDLE=str(tmp_path / "bundle"))
+        given = credentials_for("s3://bucket")
+        (tmp_path / "bundle").unlink()  # as for a replicator on another machine
+        await Store("s3://bucket", given).put("a", b"")
+        assert server.requests[0].startswith("PUT /bucket/a ")
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
+async def test_only_a_remote_store_is_reached_through_the_proxy(server, environment, host):
+    own_key(environment)
+    async with recording_server() as proxy:
+        environment(http_proxy=proxy.url, HTTPS_PROXY=proxy.url)
+        environment(BOREAL_ARCHIVE_ENDPOINT=server.url.replace("127.0.0.1", host))
+        await Store("s3://bucket").put("local", b"")
+        remote = server.url.replace("127.0.0.1", "0.0.0.0")
+        environment(BOREAL_ARCHIVE_ENDPOINT=remote)
+        await Store("s3://bucket").put("remote", b"")
+    assert [each.split()[1] for each in server.requests] == ["/bucket/local"]
+    assert [each.split()[1] for each in proxy.requests] == [f"{remote}/bucket/remote"]
+
+
 async def test_a_refused_key_is_looked_up_again(server, environment):
     own_key(environment, "OLD")
     store, server.status = Store("s3://bucket"), 403
@@ -218,7 +306,8 @@ async def test_google_uses_the_service_accounts_file(server, environment, tmp_pa
 
 
 async def test_bad_options_are_refused_before_any_request(server):
-    key = {"endpoint": server.url, "access_key_id": "OWN", "secret_access_key": "SECRET"}
+    key = {"access_key_id": "OWN", "secret_access_key": "SECRET"}
+    key |= {"endpoint": server.url, "region": "us-east-1"}
     for options, kind in [
         (key | {"proxy": "SECRET"}, BadUsage),
         (key | {"endpoint": server.url.replace("//", "//user:SECRET@")}, BadUsage),
