@@ -19,13 +19,29 @@ if [ -z "$container" ]; then
 fi
 if [ -t 0 ] && [ -t 1 ]; then terminal=true; else terminal=false; fi
 
+# Python that prints shell assignments: the services read the two files in the same way.
+read_secrets='
+import os, pathlib, shlex, sys
+from boreal.errors import BadUsage
+from boreal.security import access_keys
+from boreal.system import user_text
+try:
+    password = user_text.read_password(pathlib.Path(os.environ["BOREAL_PASSWORD_FILE"]))
+    keys = access_keys.read(pathlib.Path(os.environ["BOREAL_ACCESS_KEYS"]))
+except (BadUsage, OSError) as error:
+    sys.exit(f"error: {error}")
+key, secret = next(iter(keys.items()), ("", ""))
+print(f"key={shlex.quote(key)} secret={shlex.quote(secret)} password={shlex.quote(password)}")'
+
 # shellcheck disable=SC2016 # the container's shell expands them
 exec docker exec --interactive --tty=$terminal "$container" sh -ec '
-  key=$(tr -d "{}\" \n" <"$BOREAL_ACCESS_KEYS" | cut -d, -f1)
-  password=$(cat "$BOREAL_PASSWORD_FILE") region=${BOREAL_REGION:-us-west-2}
+  secrets=$(python3 -c "$1")
+  eval "$secrets"
+  shift
+  region=${BOREAL_REGION:-us-west-2}
   host=${BOREAL_ENDPOINT%:*} port=${BOREAL_ENDPOINT#*:}
   direct=localhost${no_proxy:+,$no_proxy} # Docker passes its proxies into every container
-  export AWS_ACCESS_KEY_ID="${key%%:*}" AWS_SECRET_ACCESS_KEY="${key#*:}" \
+  export AWS_ACCESS_KEY_ID="$key" AWS_SECRET_ACCESS_KEY="$secret" \
     AWS_ENDPOINT_URL="https://localhost:$BOREAL_PORT" AWS_CA_BUNDLE="$BOREAL_TLS_DIR/ca.crt" \
     AWS_REGION="$region" AWS_DEFAULT_REGION="$region" \
     PGHOST="$host" PGPORT="$port" PGUSER=boreal PGDATABASE=postgres PGPASSWORD="$password" \
@@ -36,4 +52,4 @@ exec docker exec --interactive --tty=$terminal "$container" sh -ec '
     shift
     set -- aws --endpoint-url "$AWS_ENDPOINT_URL" "$@"
   fi
-  exec "$@"' sh "$@"
+  exec "$@"' sh "$read_secrets" "$@"

@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 
 from boreal.archive.url import parse_url
 from boreal.errors import ArchiveDenied, BadUsage
+from boreal.system import user_text
 
 if TYPE_CHECKING:
     from boreal.archive.aws_settings import AwsSettings
@@ -173,7 +174,7 @@ def _google() -> dict[str, str]:
     if options["service_account_key"] or not (named or path.exists()):
         return options
     try:
-        text = path.read_text()
+        text = user_text.read(path)
         kind = json.loads(text)["type"]
     except (OSError, ValueError, LookupError, TypeError):
         raise ArchiveDenied(f"{path} cannot be read as Google credentials") from None

@@ -4,10 +4,12 @@ Method: each kind of file is written in each form, and read by the function that
 """
 
 import gzip
+import json
 import ssl
 
 import pytest
 
+from boreal.archive.credentials import credentials_for
 from boreal.errors import BadUsage
 from boreal.migration.mysql import address
 from boreal.operations import init_script_checks
@@ -53,6 +55,13 @@ def test_an_invitation(saved):
 def test_a_warehouse_statement(saved):
     with saved("select 'é'").open("rb") as file:
         assert statements.read(None, file) == "select 'é'"
+
+
+def test_googles_credentials(saved, monkeypatch):
+    account = json.dumps({"type": "service_account"})
+    monkeypatch.delenv("GOOGLE_SERVICE_ACCOUNT_KEY", raising=False)
+    monkeypatch.setenv("GOOGLE_APPLICATION_CREDENTIALS", str(saved(account)))
+    assert credentials_for("gs://bucket/prefix")["service_account_key"] == account
 
 
 def test_the_authority_of_a_mysql_source(saved, tmp_path):
