@@ -12,9 +12,11 @@ from typing import IO, TYPE_CHECKING, Any
 import click
 from click.core import ParameterSource
 
+from boreal.client.notes import show_note
 from boreal.errors import BadUsage, BorealError, Internal
 from boreal.local import cluster
 from boreal.operations import interrupt
+from boreal.operations.printable import printable
 from boreal_cli.local_verbs import LOCAL_VERBS
 
 if TYPE_CHECKING:
@@ -58,6 +60,10 @@ class _Misuse(_Refusal):
     exit_code = click.UsageError.exit_code
 
 
+def _show_note(text: str) -> None:
+    click.secho(f"  note: {printable(text)}", fg="yellow", err=True)
+
+
 class Verbs(click.Group):
     """A command group that prints errors without a traceback, and lists verbs in order of use."""
 
@@ -73,6 +79,7 @@ class Verbs(click.Group):
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the verb."""
+        show_note.set(_show_note)
         try:
             return super().invoke(ctx)
         except BadUsage as error:

@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import asyncio
 
-from boreal.client.control import Place, connect, if_reachable
+from boreal.client.control import ControlClient, Place, connect, if_reachable
+from boreal.client.wait_reasons import ClusterReasons, Reason, explained
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import ProcessFailed
-from boreal.local.cluster import ClusterConfig
+from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import listed
+from boreal.local.processes import LocalProcesses
 from boreal.operations.pausing import resumed
 from boreal.operations.regions.membership import is_secondary
 from boreal.rpc.generated import compute_pb2, control_pb2
-from boreal.rpc.generated.catalog_pb2 import CatalogEntry
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
 from boreal_cli.status import entry_if_replicated
 
 _POLL_S = 0.2
 _USUALLY_S = 180.0
+_SEE_MORE = "`boreal status` and the logs of the processes have details"
 
 
 async def await_served(place: Place, readers: int, within_s: float | None) -> str:
@@ -24,12 +27,24 @@ async def await_served(place: Place, readers: int, within_s: float | None) -> st
 
     A secondary has no writer: it needs its volume, and a reader unless it is headless. Raises
     ProcessFailed, saying what is missing, after exactly `within_s`, or by default after the time
-    that a start usually takes, which is extended on an overloaded machine.
+    that a start usually takes, which is extended on an overloaded machine. It does so
+    early if waiting cannot help.
     """
-    missing = "the control plane does not answer"
+    missing, reason, reasons = "the control plane does not answer", Reason(), ClusterReasons()
     timeout = LoadAwareTimeout(_USUALLY_S)
+
+    async def why() -> Reason:
+        nonlocal reason
+        reason = await _reason(place, remote, reasons, readers)
+        return Reason(reason.text) if reason.is_final and _is_being_changed(place) else reason
+
     try:
-        async with asyncio.timeout(within_s), resumed(place), connect(place) as remote:
+        async with (
+            asyncio.timeout(within_s),
+            connect(place) as remote,
+            explained("SQL", why),
+            resumed(place),
+        ):
             while True:
                 status = await if_reachable(remote.cluster_status())
                 if status is not None:
@@ -45,10 +60,37 @@ async def await_served(place: Place, readers: int, within_s: float | None) -> st
                     raise TimeoutError
                 await asyncio.sleep(_POLL_S)
     except TimeoutError:
-        why = f"{missing}; `boreal status` and the logs of the processes have details"
+        cause = f"{missing}; {reason.text or _SEE_MORE}"
         if isinstance(place, ClusterConfig) and place.is_down():
-            why = place.down_message
-        raise ProcessFailed(f"SQL is not served after {timeout.elapsed_s:.1f} s: {why}") from None
+            cause = place.down_message
+        elapsed_s = timeout.elapsed_s
+        raise ProcessFailed(f"SQL is not served after {elapsed_s:.1f} s: {cause}") from None
+
+
+async def _reason(
+    place: Place, remote: ControlClient, reasons: ClusterReasons, readers: int
+) -> Reason:
+    reason = await remote.catalog.reason(place.name, reasons)
+    entry = reasons.entry
+    if reason.is_final or not entry.spec.name:
+        return reason
+    if entry.spec.power == ClusterSpec.STOPPED:
+        return Reason(f"the cluster {entry.spec.name} is stopped; start it first", is_final=True)
+    present = {each.name for each in entry.spec.instances if not each.deleting}
+    wanted = max(readers, 1 if present else 0) if is_secondary(entry) else readers + 1
+    if isinstance(place, ClusterConfig) and len(present) < wanted:  # elsewhere they can join
+        add = f"boreal add-reader{where_option(place.data_dir)}"
+        text = f"{entry.spec.name} has {len(present)} of {wanted} instances; `{add}` adds one"
+        return Reason(text, is_final=True)
+    is_short = reasons.failed and len(present.difference(reasons.failed)) < wanted
+    return reasons.reason(reasons.failed) if is_short else reason
+
+
+def _is_being_changed(place: Place) -> bool:
+    """Whether a command such as `boreal up` is at work, which may remove the obstacle."""
+    if not isinstance(place, ClusterConfig):
+        return False
+    return LocalProcesses(place.fleet.directory).command_pid() is not None
 
 
 def _serves_as_secondary(entry: CatalogEntry, serving: int, wanted: int) -> bool:

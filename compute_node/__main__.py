@@ -36,6 +36,7 @@ from compute_node.engines import Engine, engine_named
 from compute_node.engines.live_wal import local_call
 from compute_node.monitoring.services import add_monitoring
 from compute_node.service import ComputeService
+from compute_node.start_failure import report_start_failure
 
 engine_named(POSTGRES)  # imported with this module, so that the fork server preloads it
 
@@ -51,6 +52,7 @@ async def serve(config: ComputeConfig, engine_class: type[Engine]) -> bool:
     if config.follow_power:
         async with served(config.host, config.metrics_port, list, about=about, ready=lambda: False):
             await await_start(config)
+    check_kernel()
     make_public_directory(config.data_dir)
     if config.encrypted_storage:
         instance_cache.mark_encrypted(config.data_dir)
@@ -91,6 +93,14 @@ async def serve(config: ComputeConfig, engine_class: type[Engine]) -> bool:
     if instance_cache.is_marked_encrypted(config.data_dir):
         instance_cache.delete_cache(config.data_dir)
     return not signalled.is_set()
+
+
+async def _serve_or_report(config: ComputeConfig, engine_class: type[Engine]) -> bool:
+    try:
+        return await serve(config, engine_class)
+    except Exception as error:
+        await report_start_failure(config, error)
+        raise
 
 
 async def _run_until(agent: Agent, signalled: asyncio.Event) -> None:
@@ -240,7 +250,6 @@ def main(
     """Run one compute node: a database server on a Boreal volume."""
     logs.start(name)
     try:
-        check_kernel()
         engine_class = engine_named(engine)
         config = ComputeConfig(
             name=InstanceName(name),
@@ -257,7 +266,7 @@ def main(
         )
         if identity := take_identity(config.tls_dir, insecure=insecure):
             identity.public_context()  # fail now, not when the server loads these files
-        if uvloop.run(serve(config, engine_class)):
+        if uvloop.run(_serve_or_report(config, engine_class)):
             # A new process image frees the agent's memory, and its container keeps running.
             os.execv(sys.executable, sys.orig_argv)  # noqa: S606
     except BorealError as error:

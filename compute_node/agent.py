@@ -48,6 +48,7 @@ from compute_node.orders import (
 from compute_node.pause_preparation import PausePreparation
 from compute_node.scaling.resources import Resources
 from compute_node.scaling.scaler import Scaler
+from compute_node.start_failure import report_start_failure
 from compute_node.status import base_status
 from compute_node.storage.bundle_choice import BundleChoice
 from compute_node.storage.group_client import members_of
@@ -287,24 +288,24 @@ class Agent:
         failures = _FAILURES + self.engine.errors
         backoff = Backoff(_MIN_BACKOFF_S, _MAX_BACKOFF_S)
         while not self._stopping.is_set():
-            began, failed = time.monotonic(), False
+            began, failure = time.monotonic(), None
             try:
                 await self._run_incarnation()
             except Moved as moved:
                 _log.info("incarnation ended", reason=moved.message)
             except failures as error:
                 _log.error("incarnation ended", reason=str(error), kind=type(error).__name__)
-                failed = True
+                failure = error
             # Report the new incarnation before backing off: a failover may be waiting for it.
             await self._kill_orphans()
             self._incarnation, self._orders = Incarnation(self._heartbeats.report_now), Orders()
             if self._stopping.is_set():  # or it could be given the epoch that awaits the next agent
                 self._incarnation.become(IncarnationState.STOPPING, "the agent is stopping")
             self._heartbeats.report_now()
-            if not failed or time.monotonic() - began > _BACKOFF_RESET_S:
+            if failure is None or time.monotonic() - began > _BACKOFF_RESET_S:
                 backoff.reset()
-            if failed:
-                await backoff.wait()
+            if failure is not None:
+                await asyncio.gather(report_start_failure(self._config, failure), backoff.wait())
 
     async def _kill_orphans(self) -> None:
         """Kill the processes of earlier incarnations, and retry until none is left.

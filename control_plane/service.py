@@ -167,6 +167,8 @@ class ControlService(control_pb2_grpc.ControlServicer):
         for each in entry.spec.instances:
             if each.name == request.status.instance and not each.external:
                 request.status.tier = each.tier  # it was started with the tier of that time
+        if request.status.takes_clients:
+            entry.start_failures.forget(request.status.instance)
         answer = await entry.service.ComputeHeartbeat(request)
         _add_identifiers(answer.instances, entry.spec)
         await self._copies.check_orders(entry, request.status.volume.volume_id)
@@ -184,6 +186,15 @@ class ControlService(control_pb2_grpc.ControlServicer):
         if entry.service.state.current.membership.is_member:
             answer.global_view.CopyFrom(views.global_view(self._regions.members.of(entry)))
         return answer
+
+    async def ReportStartFailure(
+        self, request: control_pb2.StartFailureReport, context: _Context
+    ) -> control_pb2.StartFailureReportResponse:
+        """Record why an instance does not run, for the clients that wait for it."""
+        entry = self._catalog.get(request.cluster)
+        entry.start_failures.add(request)
+        entry.service.changed.notify()
+        return control_pb2.StartFailureReportResponse()
 
     async def VolumeCreated(
         self, request: control_pb2.VolumeCreatedRequest, context: _Context

@@ -16,6 +16,7 @@ from aws_api.rds.options import CLUSTER_GROUP, DEFAULTS, INSTANCE_GROUP, RETENTI
 from aws_api.rds.resources import (
     AVAILABLE,
     DELETING,
+    FAILED,
     RESTORE_FAILED,
     STOPPED,
     UPGRADING,
@@ -177,7 +178,10 @@ def _instance_status(
         return RESTORE_FAILED
     if transition:
         is_overdue = transition.since and now - transition.since >= _FAILED_AFTER_S
-        return "failed" if is_overdue else transition.status
+        failure = entry.state.start_failures.get(spec.name)
+        # An upgrade is rolled back instead.
+        cannot_start = failure and failure.persistent and entry.spec.upgrade.stage not in BUSY
+        return FAILED if is_overdue or cannot_start else transition.status
     return UPGRADING if entry.spec.upgrade.stage in BUSY else _observed_status(spec, entry)
 
 

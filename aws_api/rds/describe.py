@@ -151,6 +151,12 @@ def _quorum_warning(record: Cluster) -> list[dict[str, Any]]:
     return [{**shown, "Message": problem}] if (problem := record.state.quorum_problem) else []
 
 
+def _start_warning(record: Instance) -> list[dict[str, Any]]:
+    """The `StatusInfos` warning for an instance whose last start has failed."""
+    shown = {"StatusType": "start", "Normal": False, "Status": "error"}
+    return [{**shown, "Message": record.start_error}] if record.start_error else []
+
+
 def _percent_copied(record: Cluster | Snapshot) -> int:
     restore = record.state.restore
     return min(100 * restore.done_bytes // (restore.total_bytes or 1), 99)
@@ -230,7 +236,9 @@ def instance(
         "CustomerOwnedIpEnabled": False,
         AUTO_UPGRADE: auto_upgrade.is_chosen(owner.spec),
         WINDOW: owner.options[WINDOW],
-        "StatusInfos": _running_version(owner, next(versions, "")) + _quorum_warning(owner),
+        "StatusInfos": _running_version(owner, next(versions, ""))
+        + _quorum_warning(owner)
+        + _start_warning(record),
         "LicenseModel": owner.engine.license_model,
         "BackupRetentionPeriod": owner.options["BackupRetentionPeriod"],
         "PreferredBackupWindow": owner.options["PreferredBackupWindow"],

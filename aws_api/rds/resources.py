@@ -29,6 +29,7 @@ AVAILABLE: Final = "available"
 DELETING: Final = "deleting"
 STOPPED: Final = "stopped"
 UPGRADING: Final = "upgrading"
+FAILED: Final = "failed"
 RESTORE_FAILED: Final = "incompatible-restore"
 """The status of a cluster or an instance whose restore failed. AWS's waiters give up at it."""
 SERVERLESS: Final = "db.serverless"
@@ -241,6 +242,15 @@ class Instance(Resource):
     spec: InstanceSpec
     status: str
     transition: Transition | None
+
+    @property
+    def start_error(self) -> str:
+        """Why the instance's last start failed; empty if it has taken clients since."""
+        state = self.cluster.state
+        if failure := state.start_failures.get(self.spec.name):
+            return failure.error
+        name, _, error = state.placement.error.partition(": ")
+        return error if name == self.spec.name else ""
 
     @property
     def is_auto_scaled(self) -> bool:

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection
 from contextlib import aclosing, asynccontextmanager
 from copy import deepcopy
 from typing import Final
 
 from grpc import aio
 
+from boreal.client.wait_reasons import ClusterReasons, Reason, explained
 from boreal.concurrency.load_aware_timeout import stretched_s
-from boreal.errors import BadUsage, NotNow, UnknownOutcome, Unreachable
+from boreal.errors import BadUsage, BorealError, NotNow, UnknownCall, UnknownOutcome, Unreachable
 from boreal.names import CONTROL, FIRST
 from boreal.rpc.edge import calling
 from boreal.rpc.generated import catalog_pb2, catalog_pb2_grpc
@@ -32,7 +33,9 @@ class CatalogClient:
     All calls raise BorealError: Unreachable if the control plane is down, BadUsage if it refuses.
     """
 
-    def __init__(self, channel: aio.Channel) -> None:
+    def __init__(self, channel: aio.Channel, why_ended: Callable[[], str] = str) -> None:
+        """`why_ended` returns a message if the control plane is known to have ended for good."""
+        self._why_ended = why_ended
         self._stub: catalog_pb2_grpc.CatalogAsyncStub = catalog_pb2_grpc.CatalogStub(channel)
 
     async def listing(self, name: str = "") -> CatalogListing:
@@ -140,17 +143,19 @@ class CatalogClient:
         what: str,
         *,
         progress: Callable[[CatalogEntry], object] = lambda _: None,
+        needed: Collection[str] = (),
     ) -> CatalogEntry:
         """Wait until `spec` is reconciled and `done` holds for its entry, and return the entry.
 
         The time limit starts again whenever the value of `progress` changes. Raises BadUsage if the
-        entry is deleted.
+        entry is deleted, and ProcessFailed if one of the `needed` instances cannot start or a local
+        control plane has ended.
         """
 
         def reached(entry: CatalogEntry) -> bool:
             return entry.state.observed_generation >= spec.generation and bool(done(entry))
 
-        if entry := await self._wait(spec, reached, what, progress):
+        if entry := await self._wait(spec, reached, what, progress, needed):
             return entry
         raise BadUsage(f"the cluster {spec.name} was deleted while waiting for {what}")
 
@@ -158,21 +163,45 @@ class CatalogClient:
         """Return once the entry of `spec` is gone."""
         await self._wait(spec, lambda _: False, f"{spec.name} to be deleted")
 
+    async def reason(
+        self, name: str, reasons: ClusterReasons, needed: Collection[str] = ()
+    ) -> Reason:
+        """Fetch a cluster's state into `reasons`, and return why a wait for it lasts."""
+        try:
+            entry = await self.find(name)
+        except (Unreachable, UnknownOutcome) as error:
+            return self._unanswered(error)
+        except UnknownCall:  # a control plane from before the catalog
+            return Reason()
+        reasons.update(entry or CatalogEntry())
+        return reasons.reason(needed)
+
+    def _unanswered(self, error: BorealError) -> Reason:
+        ended = self._why_ended()
+        silent = f"the control plane does not answer ({error.message})"
+        return Reason(ended or silent, is_final=bool(ended))
+
     async def _wait(
         self,
         spec: ClusterSpec,
         done: Callable[[CatalogEntry], bool],
         what: str,
         progress: Callable[[CatalogEntry], object] = lambda _: None,
+        needed: Collection[str] = (),
     ) -> CatalogEntry | None:
         """Watch a cluster's entry until `done` holds, and return it; None if the entry is gone.
 
         The wait outlasts a restart of the control plane.
         """
-        problem, reached = "", None
+        reasons, reached = ClusterReasons(), None
+        silence: BorealError | None = None
         now = asyncio.get_running_loop().time
+
+        async def why() -> Reason:
+            return self._unanswered(silence) if silence else reasons.reason(needed)
+
         try:
-            async with asyncio.timeout(stretched_s(WAIT_S)) as limit:
+            async with asyncio.timeout(stretched_s(WAIT_S)) as limit, explained(what, why):
                 while True:
                     try:
                         async with aclosing(self.watch(spec.name)) as listings:
@@ -182,18 +211,18 @@ class CatalogClient:
                                     return None
                                 if done(entry):
                                     return entry
-                                state = entry.state
-                                problem = state.error or state.restore.error or state.backup.error
+                                silence = None
+                                reasons.update(entry)
                                 if progress(entry) != reached:
                                     reached = progress(entry)
                                     limit.reschedule(now() + stretched_s(WAIT_S))
-                    except (Unreachable, UnknownOutcome):
-                        problem = "the control plane does not answer"
+                    except (Unreachable, UnknownOutcome) as error:
+                        silence = error
                         await asyncio.sleep(_RECONNECT_S)
         except TimeoutError:
-            why = f": {problem}" if problem else ""
+            cause = f": {text}" if (text := (await why()).text) else ""
             raise UnknownOutcome(
-                f"timed out waiting for {what}{why}. The control plane keeps trying"
+                f"timed out waiting for {what}{cause}. The control plane keeps trying"
             ) from None
 
     @asynccontextmanager

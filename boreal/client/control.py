@@ -62,6 +62,10 @@ class RemoteCluster:
     identity: Identity | None = None
     """The client's certificate; None: no TLS."""
 
+    def why_no_control_plane(self) -> str:
+        """An empty string, because whatever runs a remote control plane may restart it."""
+        return ""
+
 
 Place: TypeAlias = "ClusterConfig | RemoteCluster"
 """A local or a remote cluster, with what is needed to connect to it."""
@@ -85,7 +89,7 @@ class ControlClient:
         self._control: control_pb2_grpc.ControlAsyncStub = control_pb2_grpc.ControlStub(channel)
         self._recovery = recovery_pb2_grpc.RecoveryStub(channel)
         self._diagnostics = diagnostics_pb2_grpc.DiagnosticsStub(channel)
-        self.catalog = CatalogClient(channel)
+        self.catalog = CatalogClient(channel, place.why_no_control_plane)
         self.backups = BackupsClient(channel, self.catalog)
         self.regions = RegionsClient(channel)
         self.storage = StorageFleetClient(channel)

@@ -243,6 +243,20 @@ class ClusterConfig:
         names = (CONTROL, ENDPOINTS, *self.instance_names)
         return not any(look(self.home_of(name), name).alive for name in names)
 
+    def why_no_control_plane(self) -> str:
+        """The error message if the control plane's process does not run; else empty. Nothing
+        restarts that process.
+        """
+        if look(self.home_of(CONTROL), CONTROL).alive:
+            return ""
+        if self.is_down():
+            return self.down_message
+        where = where_option(self.fleet.directory)
+        return (
+            f"the control plane has ended; see `boreal logs{where} {CONTROL}`. After "
+            f"`boreal up{where}` it goes on with any change that it had begun"
+        )
+
     @property
     def down_message(self) -> str:
         """The error message for a command that needs this cluster's fleet while that is down."""

@@ -36,7 +36,7 @@ from boreal.local.cluster import where_option
 from boreal.local.process_record import ProcessState, ProcessStatus, Record
 from boreal.model import instance_cache
 from boreal.names import CONTROL, INSTANCE_NAMES
-from boreal.observability import log_files
+from boreal.observability import log_files, logs
 from boreal.system import environment
 from boreal.system.files import make_private_directory, write_atomic
 
@@ -249,6 +249,10 @@ class LocalProcesses:
                 with suppress(FileNotFoundError), file.open(errors="replace") as log:
                     lines[:0] = deque(log, maxlen=count - len(lines))
         return [line.rstrip("\n") for line in lines]
+
+    def last_error(self, name: str) -> str:
+        """The last error near the end of the log of the process's present run; else empty."""
+        return logs.last_error(self.last_lines(name))
 
     def rotate_logs(self) -> None:
         """Rotate the logs that have reached their limit. Raises OSError."""

@@ -9,12 +9,15 @@ import json
 import logging
 import sys
 import traceback
+from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
 from boreal import __version__
+
+_STARTED = "process started"
 
 
 class _JsonHandler(logging.Handler):
@@ -66,7 +69,23 @@ def configure(process: str, *, level: int = logging.INFO) -> None:
 def start(process: str) -> None:
     """Begin the log of a service with its version."""
     configure(process)
-    _emit(logging.INFO, "process started", version=__version__)
+    _emit(logging.INFO, _STARTED, version=__version__)
+
+
+def last_error(lines: Sequence[str]) -> str:
+    """The last error in a log's lines since the process started, as text; else empty."""
+    for line in reversed(lines):
+        try:
+            fields = json.loads(line)
+            event, level = fields.pop("event"), fields.pop("level")
+        except (ValueError, KeyError, TypeError, AttributeError):  # a database server's line
+            continue
+        if event == _STARTED:
+            break
+        if level == "error":
+            details = (f"{k}={v}" for k, v in fields.items() if k not in {"process", "timestamp"})
+            return " ".join((event, *details))
+    return ""
 
 
 def _emit(level: int, event: str, /, *, exc_info: Any = None, **fields: object) -> None:

@@ -155,7 +155,8 @@ def await_sql(place: Place, entry: CatalogEntry, reporter: Reporter) -> str:
 
     async def available() -> CatalogEntry:
         async with connect(place) as control:
-            return await control.catalog.wait(spec, _is_available, "SQL to be served")
+            first = [each.name for each in spec.instances[:1]]
+            return await control.catalog.wait(spec, _is_available, "SQL to be served", needed=first)
 
     if isinstance(place, ClusterConfig):
         config = cluster.load(cluster.directory_of(place.fleet.directory, spec.name))

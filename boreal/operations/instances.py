@@ -84,7 +84,9 @@ async def _add(place: Place, tier: int, capacity: InstanceCapacity | None) -> Cl
 async def _await_added(place: Place, spec: ClusterSpec, name: str, reporter: Reporter) -> str:
     async with resumed(place), connect(place) as control:
         if not isinstance(place, ClusterConfig):
-            await control.catalog.wait(spec, lambda e: is_serving(e, name), f"{name} to start")
+            await control.catalog.wait(
+                spec, lambda e: is_serving(e, name), f"{name} to start", needed=[name]
+            )
             return name
         entry = await control.catalog.wait(
             spec,
@@ -100,7 +102,9 @@ async def _await_added(place: Place, spec: ClusterSpec, name: str, reporter: Rep
         config = cluster.load(place.data_dir)
         await Start(config, LocalProcesses(config.data_dir), reporter).await_instance(name)
         # The control plane learns that by a heartbeat. Until then it refuses a failover to it.
-        await control.catalog.wait(spec, lambda e: is_serving(e, name), f"{name} to start")
+        await control.catalog.wait(
+            spec, lambda e: is_serving(e, name), f"{name} to start", needed=[name]
+        )
         async with connect(config) as agents:
             found = await agents.instances(config.instance_names)
             config = await refresh(config, agents) if config.fleet.links else config

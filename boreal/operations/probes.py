@@ -11,6 +11,7 @@ from boreal.engines import MYSQL
 from boreal.system.environment import own_conninfo
 
 _CONNECT_S = 5.0
+_NOT_WRITER = "the server that answers is a reader"
 _PINNED = (
     "-c default_transaction_isolation=read\\ committed -c local_preload_libraries= "
     "-c search_path=pg_catalog -c statement_timeout=0 -c idle_session_timeout=0"
@@ -30,23 +31,23 @@ errors.
 
 
 def load_driver(engine: str) -> None:
-    """Import the engine's driver now, which saves the first `serves` a tenth of a second."""
+    """Import the engine's driver now, which saves the first probe a tenth of a second."""
     importlib.import_module("pymysql" if engine == MYSQL else "psycopg")
 
 
-async def serves(engine: str, dsn: str, *, as_writer: bool) -> bool:
-    """Whether the server at `dsn` answers a query, as a writer if `as_writer`, or is up but refuses
-    the master user.
+async def sql_problem(engine: str, dsn: str, *, as_writer: bool) -> str:
+    """Why the server at `dsn` answers no query, as a writer if `as_writer`. Empty if it does, or is
+    up but refuses the master user.
     """
     if engine == MYSQL:
         # A writer has super_read_only too, during an import.
         query = "select not @@innodb_read_only" if as_writer else "select true"
-        return await asyncio.to_thread(_is_true_in_mysql, dsn, query)
+        return await asyncio.to_thread(_problem_in_mysql, dsn, query)
     query = "select not pg_is_in_recovery()" if as_writer else "select true"
-    return await _is_true_in_postgres(dsn, query)
+    return await _problem_in_postgres(dsn, query)
 
 
-async def _is_true_in_postgres(dsn: str, query: str) -> bool:
+async def _problem_in_postgres(dsn: str, query: str) -> str:
     import psycopg  # takes a tenth of a second, and is only needed once all else is well
 
     within_s = stretched_s(_CONNECT_S)
@@ -58,14 +59,14 @@ async def _is_true_in_postgres(dsn: str, query: str) -> bool:
             ) as connection,
         ):
             cursor = await connection.execute(query.encode())
-            return await cursor.fetchone() == (True,)
+            return "" if await cursor.fetchone() == (True,) else _NOT_WRITER
     except psycopg.OperationalError as error:
-        return any(words in str(error) for words in _SHUT_OUT)
+        return "" if any(words in str(error) for words in _SHUT_OUT) else str(error)
     except TimeoutError:
-        return False
+        return f"no answer in {within_s:.0f} s"
 
 
-def _is_true_in_mysql(dsn: str, query: str) -> bool:
+def _problem_in_mysql(dsn: str, query: str) -> str:
     import pymysql
 
     url, within_s = urlsplit(dsn), stretched_s(_CONNECT_S)
@@ -82,7 +83,7 @@ def _is_true_in_mysql(dsn: str, query: str) -> bool:
             connection.cursor() as cursor,
         ):
             cursor.execute(query)
-            return cursor.fetchone() == (1,)
+            return "" if cursor.fetchone() == (1,) else _NOT_WRITER
     except pymysql.MySQLError as error:
         code = error.args[0] if error.args else None
-        return isinstance(code, int) and code not in _MYSQL_NOT_SERVED
+        return "" if isinstance(code, int) and code not in _MYSQL_NOT_SERVED else repr(error)

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import aclosing, suppress
+from contextlib import aclosing, asynccontextmanager, suppress
 from typing import TypeVar
 
 from boreal.client.control import ControlClient, connect, if_reachable
 from boreal.client.upgrades import UNDER_WAY
+from boreal.client.wait_reasons import ClusterReasons, Reason, explained
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.engines import POSTGRES
 from boreal.engines.postgres.binaries import find_binaries
@@ -25,14 +26,13 @@ from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.names import (
     CONTROL,
     ENDPOINTS,
-    ENGINE_TITLES,
     FIRST,
     REPLICATOR,
     WAREHOUSE,
     is_storage_node,
 )
 from boreal.operations.printable import printable
-from boreal.operations.probes import load_driver, serves
+from boreal.operations.probes import load_driver, sql_problem
 from boreal.operations.regions import following, joining, membership
 from boreal.operations.reporter import Reporter
 from boreal.quorum import SIX_WAY
@@ -54,8 +54,6 @@ _FIRST_NOTICE_S = 10.0
 """The wait before the first progress notice. Each further one comes after three times as long."""
 _TOLERATED_DEATHS = 3
 """How often a supervised process may die during a start before the start fails."""
-_TOLERATED_INCARNATIONS = 6
-"""How many runs of an instance's database server a start may see before it fails."""
 _SILENT = "does not report to the control plane"
 
 
@@ -88,9 +86,9 @@ class Start:
         """
         self._processes = processes
         self._reporter = reporter
+        self._remote: ControlClient
         self._changed = asyncio.Event()
         self._pids: defaultdict[str, set[int]] = defaultdict(set)
-        self._incarnations: defaultdict[str, set[str]] = defaultdict(set)
 
     def run(self, *, is_new: bool = False) -> ClusterConfig:
         """Start what is missing and wait for SQL; return the configuration as it is then.
@@ -136,8 +134,13 @@ class Start:
             if name == CONTROL and len(names) > 1:
                 fork_server.await_ready(self._config.fleet.directory)
 
+    @asynccontextmanager
+    async def _connected(self) -> AsyncIterator[ControlClient]:
+        async with connect(self._config) as self._remote:
+            yield self._remote
+
     async def _await_all(self) -> None:
-        async with connect(self._config) as remote:
+        async with self._connected() as remote:
             await self._phase(self._control_answers(remote), "the control plane answers")
             watching = asyncio.create_task(self._watch(remote))
             try:
@@ -216,7 +219,7 @@ class Start:
 
         With `writes`, for an instance that was the writer, also wait until there is a writer again.
         """
-        async with connect(self._config) as remote:
+        async with self._connected() as remote:
             if name == CONTROL:
                 await self._control_answers(remote)
             elif name in {ENDPOINTS, REPLICATOR, WAREHOUSE}:
@@ -230,7 +233,7 @@ class Start:
 
     async def await_instance(self, name: str) -> None:
         """Return when an instance that was added to the catalog takes clients."""
-        async with connect(self._config) as remote:
+        async with self._connected() as remote:
             await self._takes_clients(remote, name)
 
     def _continue_frozen(self) -> None:
@@ -346,8 +349,6 @@ class Start:
         async def writes() -> compute_pb2.ComputeStatus | None:
             self._check_revived(leader)
             found = (await remote.instances(self._config.instance_names)).values()
-            for status in found:
-                self._check_incarnations(status)
             writers = [status for status in found if status.state == compute_pb2.WRITER]
             return max(writers, key=lambda status: status.volume.epoch, default=None)
 
@@ -374,10 +375,7 @@ class Start:
         async def takes() -> bool | None:
             self._check_revived(name)
             status = await if_reachable(remote.instance_status(name))
-            if status is None:
-                return None
-            self._check_incarnations(status)
-            return status.takes_clients or None
+            return (status is not None and status.takes_clients) or None
 
         # It may have to wait for its turn, while other instances start.
         involved = [name, *self._config.instance_names]
@@ -392,13 +390,19 @@ class Start:
         *,
         as_writer: bool = False,
     ) -> bool:
+        problem = ""
+
         async def answered() -> bool | None:
+            nonlocal problem
             for name in involved:
                 self._check_revived(name)
-            return await serves(self._config.engine, dsn, as_writer=as_writer) or None
+            problem = await sql_problem(self._config.engine, dsn, as_writer=as_writer)
+            return None if problem else True
 
         what = "does not serve SQL"
-        return await self._until(answered, what, involved, SQL_BOUND_S, culprit=culprit)
+        return await self._until(
+            answered, what, involved, SQL_BOUND_S, culprit=culprit, last_error=lambda: problem
+        )
 
     async def _listens(self, name: str) -> bool:
         async def listening() -> bool | None:
@@ -430,27 +434,43 @@ class Start:
         bound_s: float,
         *,
         culprit: Callable[[], str] | None = None,
+        last_error: Callable[[], str] = str,
     ) -> _T:
         """Wait for `condition` as long as the `involved` processes use CPU.
 
-        Messages say that the `culprit`, by default the first process involved, does `what`.
+        Messages say that the `culprit`, by default the first process involved, does `what`. They
+        give the condition's `last_error`, else the cluster's error, else one from the log.
         """
         timeout = LoadAwareTimeout(bound_s, lambda: self._processes.worked_s(involved))
         notice_s, changed = _FIRST_NOTICE_S, self._changed
-        while (value := await condition()) is None:
-            name = culprit() if culprit else involved[0]
-            if timeout.is_over():
-                raise self._failure(name, f"{what} after {timeout.elapsed_s:.0f} s")
-            if timeout.elapsed_s > notice_s:
-                self._reporter.notice(
-                    f"{name} {what} yet, after {timeout.elapsed_s:.0f} s; still waiting"
-                )
-                notice_s *= 3
-            # Polling backs off, because the awaited processes need the CPU.
-            pause_s = min(max(_POLL_S, timeout.elapsed_s / 10), _LONGEST_POLL_S)
-            with suppress(TimeoutError):
-                await asyncio.wait_for(changed.wait(), pause_s)
-            changed = self._changed
+        name, reasons = involved[0], ClusterReasons()
+
+        async def why() -> Reason:
+            reason = await self._remote.catalog.reason(self._config.name, reasons, involved[:1])
+            if reason.is_final:
+                return reason
+            logged = LocalProcesses(self._config.home_of(name)).last_error(name)
+            return Reason(last_error() or reason.text or (logged and f"{name}: {logged}"))
+
+        def gave_up(message: str) -> ProcessFailed:
+            return self._failure(involved[0], f"{what}; {message}")
+
+        async with explained("the start", why, gave_up):
+            while (value := await condition()) is None:
+                name = culprit() if culprit else involved[0]
+                if timeout.is_over():
+                    cause = f": {text}" if (text := (await why()).text) else ""
+                    raise self._failure(name, f"{what} after {timeout.elapsed_s:.0f} s{cause}")
+                if timeout.elapsed_s > notice_s:
+                    self._reporter.notice(
+                        f"{name} {what} yet, after {timeout.elapsed_s:.0f} s; still waiting"
+                    )
+                    notice_s *= 3
+                # Polling backs off, because the awaited processes need the CPU.
+                pause_s = min(max(_POLL_S, timeout.elapsed_s / 10), _LONGEST_POLL_S)
+                with suppress(TimeoutError):
+                    await asyncio.wait_for(changed.wait(), pause_s)
+                changed = self._changed
         return value
 
     def _check_alive(self, name: str) -> None:
@@ -465,13 +485,6 @@ class Start:
             self._pids[name].add(record.pid)
         if len(self._pids[name]) > _TOLERATED_DEATHS:
             raise self._failure(name, f"ended {_TOLERATED_DEATHS} times")
-
-    def _check_incarnations(self, status: compute_pb2.ComputeStatus) -> None:
-        seen = self._incarnations[status.instance]
-        seen.add(status.incarnation)
-        if len(seen) > _TOLERATED_INCARNATIONS:
-            title = ENGINE_TITLES[self._config.engine]
-            raise self._failure(status.instance, f"cannot keep its {title} running")
 
     def _failure(self, name: str, what: str) -> ProcessFailed:
         home = self._config.home_of(name)

@@ -112,7 +112,10 @@ async def _await_remote(place: Place, entry: CatalogEntry, reporter: Reporter) -
         await following.await_following(control.of(spec.name), reporter)
         if not spec.instances:
             return f"{spec.name} is a headless secondary"
-        entry = await control.catalog.wait(spec, _all_serve, "its readers to take clients")
+        readers = [each.name for each in spec.instances]
+        entry = await control.catalog.wait(
+            spec, _all_serve, "its readers to take clients", needed=readers
+        )
     return connection_string(spec.engine, *cluster_address(entry, reader=True))
 
 

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from datetime import UTC, datetime
+from functools import partial
 
-from boreal.client.control import Place, connect, of_control_plane
+from boreal.client.control import ControlClient, Place, connect, if_reachable, of_control_plane
+from boreal.client.wait_reasons import Reason, explained
 from boreal.errors import BadUsage
 from boreal.local.cluster import ClusterConfig
+from boreal.local.regions import linked_fleets
 from boreal.operations import logical_slots
 from boreal.operations.regions import links
 from boreal.rpc.generated.regions_pb2 import GlobalClusterState, MemberState, RoleChange
@@ -49,7 +53,10 @@ def target_of(state: GlobalClusterState, here: str, named: str | None) -> str:
 async def switch_over(place: Place, state: GlobalClusterState, target: str) -> str:
     """Make `target` the primary region without losing a commit; return the message for the user."""
     async with connect(place) as control:
-        done = await of_control_plane(control.regions.switchover(state.record.name, target), place)
+        why = partial(_reason, place, control, {state.record.primary, target})
+        async with explained("the switchover", why):
+            changing = control.regions.switchover(state.record.name, target)
+            done = await of_control_plane(changing, place)
     return (
         f"{_is_primary(state, target, done)}\nNo commit was lost, and {state.record.primary} is "
         "now a secondary"
@@ -84,7 +91,10 @@ def risk(state: GlobalClusterState, target: str) -> str:
 async def fail_over(place: Place, state: GlobalClusterState, target: str) -> str:
     """Promote `target` with the WAL that it has, and return the message for the user."""
     place, former = links.running(place, target), state.record.primary
-    async with connect(place) as control:
+    async with (
+        connect(place) as control,
+        explained("the failover", partial(_reason, place, control, {target})),
+    ):
         done = await of_control_plane(control.regions.failover(state.record.name, target), place)
     kept = f"It {_has_wal(former, done.lsn)}"
     if done.complete_unix_us:
@@ -96,6 +106,17 @@ async def fail_over(place: Place, state: GlobalClusterState, target: str) -> str
         "and keeps such commits in a "
         "snapshot named unplanned-global-failover-... (`boreal clusters` lists it there)"
     )
+
+
+async def _reason(place: Place, control: ControlClient, needed: Collection[str]) -> Reason:
+    """Why the asked control plane gets no answer from one of the `needed` regions."""
+    answer = await if_reachable(control.regions.links())
+    local = linked_fleets(place.fleet.directory) if isinstance(place, ClusterConfig) else {}
+    for each in answer.links if answer else ():
+        if (region := each.link.region) in needed and not each.reachable:
+            ended = local[region].why_no_control_plane() if region in local else ""
+            return Reason(f"{region}: {ended or each.error}", is_final=bool(ended))
+    return Reason()
 
 
 def _has_wal(primary: str, lsn: int) -> str:

@@ -118,7 +118,8 @@ def wait(data_dir: Path, readers: int, timeout_s: float | None) -> None:
     """Wait until a cluster accepts connections.
 
     The command waits for the writer, or for a reader if the cluster is in a secondary region. It
-    fails if the timeout expires first.
+    shows the last error after a few seconds. It fails if the timeout expires, and earlier if the
+    cluster is down or stopped, has too few instances, or has one that keeps failing to start.
 
     \b
     Examples:

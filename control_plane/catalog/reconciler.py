@@ -226,6 +226,7 @@ class Reconciler:
             reported = (each.status for each in self._service.instances.statuses())
             acus = {each.instance: each.capacity_acu for each in reported}
             await self._runtime.follow_capacity(spec, acus)
+        entry.start_failures.forget_unwanted(spec)
         removing = self._forget_removed(spec, placement)
         final = plan(spec, seen, starts_at_once=_STARTS_AT_ONCE, stalled=True)
         return not removing and observed(entry).started == final.run and step.run == seen.started

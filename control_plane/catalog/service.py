@@ -378,10 +378,16 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
 
 
 def _has_resumed(entry: Entry) -> bool:
+    """Whether a paused cluster serves again. Raises NotNow if an instance keeps failing."""
     seen, spec = observed(entry), entry.spec
     wanted = {each.name for each in spec.instances if not (each.deleting or each.external)}
     serves = wanted <= seen.serving and (seen.writer in seen.serving or not wanted)
     serves |= seen.replica not in {None, ReplicaStage.PROMOTED}  # it has no writer to wait for
     serves |= seen.secondary
     applied = entry.observed_generation == spec.generation
-    return spec.deleting or spec.power != ClusterSpec.RUNNING or (applied and serves)
+    if spec.deleting or spec.power != ClusterSpec.RUNNING or (applied and serves):
+        return True
+    for name, failure in entry.start_failures.by_instance.items():
+        if failure.persistent and name in wanted:
+            raise NotNow(f"{spec.name} has not resumed: {name} cannot start: {failure.error}")
+    return False

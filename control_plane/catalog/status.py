@@ -86,6 +86,7 @@ def describe(entry: Entry, builds: Sequence[EngineBuild]) -> CatalogEntry:
         phase=_phase(entry, seen),
         observed_generation=entry.observed_generation,
         error=entry.error,
+        start_failures=entry.start_failures.by_instance,
         volume_id=durable.volume or "",
         origin_lsn=entry.service.summary(entry.spec.name, {}).lsn,
         writer=seen.writer,

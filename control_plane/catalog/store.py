@@ -35,6 +35,7 @@ from boreal.system.files import sync_directory
 from boreal.types import VolumeId
 from control_plane.catalog import exclusions
 from control_plane.catalog.exclusions import Operation
+from control_plane.catalog.start_failures import StartFailures
 from control_plane.catalog.validation import replica_kind
 from control_plane.cluster.coordinator import OtherClusters
 from control_plane.cluster.durable_state import DurableState
@@ -73,6 +74,7 @@ class Entry:
     """The addresses and instances that the runtime reported last; None until it has been asked."""
     observed_generation: int = 0
     error: str = ""
+    start_failures: StartFailures = field(default_factory=StartFailures)
     refusal: BadUsage | None = None
     """The error that made the entry's creation fail. Such an entry is being deleted."""
     holds: int = 0

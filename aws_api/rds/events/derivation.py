@@ -15,7 +15,7 @@ from typing import Final
 
 from aws_api.rds.events.model import CLUSTER, INSTANCE, Event, database_sources
 from aws_api.rds.inventory import Inventory
-from aws_api.rds.resources import AVAILABLE, DELETING, STOPPED, Cluster, Instance, Snapshot
+from aws_api.rds.resources import AVAILABLE, DELETING, FAILED, STOPPED, Cluster, Instance, Snapshot
 from boreal.model.identifiers import zone_of
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, ClusterState
 from boreal.rpc.generated.control_pb2 import Event as Logged
@@ -49,6 +49,8 @@ class Observation:
     """Whether the restart in progress already has its event. The log can show a restart twice."""
     offered_version: str = ""
     """The version of the last upgrade that was announced as available for a cluster."""
+    failed: bool = False
+    """Whether an instance had the status `failed`."""
 
 
 Progress = Mapping[str, Observation]
@@ -274,12 +276,20 @@ def _compare(
         rebooted = after.restarts != seen.restarts and seen.phase == Phase.RUNNING
         kinds += [_RESTARTED] * (rebooted and not seen.restart_reported)
         kinds += [_RESIZED] * (after.instance_class != seen.instance_class)
+    if isinstance(resource, Instance):
+        after = replace(after, failed=resource.status == FAILED)
+        kinds += [_failure(resource)] * (after.failed and not seen.failed)
     if isinstance(resource, Cluster):
         version = resource.state.pending_upgrade.build.version
         if version not in {"", seen.offered_version}:
             kinds.append(("maintenance", 156, f"A minor version upgrade to {version} is available"))
             after = replace(after, offered_version=version)
     return kinds, after
+
+
+def _failure(instance: Instance) -> _Kind:
+    cause = instance.start_error or instance.cluster.state.error or "it has not come up in time"
+    return "failure", 31, f"DB instance put into failed state. {cause}"
 
 
 def _transition(source_type: str, old: str, new: str) -> Iterator[_Kind]:

@@ -104,4 +104,5 @@ async def _change_setting(place: Place, cluster: str, name: str, zone: str) -> N
                 spec,
                 lambda entry: all(is_serving(entry, each.name) for each in spec.instances),
                 f"the restart of {cluster}",
+                needed=[each.name for each in spec.instances],
             )

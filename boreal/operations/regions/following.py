@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import time
+from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from typing import Final
 
 from boreal.client.control import ControlClient, if_reachable
+from boreal.client.wait_reasons import ClusterReasons, Reason, explained
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.errors import ProcessFailed
 from boreal.operations.printable import printable
@@ -19,9 +21,7 @@ _POLL_S: Final = 0.1
 _STALLED_S: Final = 90.0
 """How long the seeding of a secondary may make no progress before the wait fails."""
 _LASTING_S: Final = 5.0
-"""How long a problem must last before the user is told. A replicator that has just started may have
-a brief one.
-"""
+"""How long the primary must be silent to count as away. A new replicator has yet to call it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,9 +50,16 @@ async def await_following(control: ControlClient, reporter: Reporter) -> bool:
     Raises ProcessFailed if it gets none.
     """
     began = changed = time.monotonic()
-    timeout, progress, told = LoadAwareTimeout(_STALLED_S), None, ""
-    with reporter.progress() as show:
-        while not _follows(seen := await _look(control)):
+    timeout, progress = LoadAwareTimeout(_STALLED_S), None
+    seen = await _look(control)
+
+    async def why() -> Reason:
+        reason = await control.catalog.reason(control.cluster, ClusterReasons())
+        return reason if reason.is_final else Reason(seen.problem)
+
+    async with explained("the secondary", why), AsyncExitStack() as stack:
+        show = stack.enter_context(reporter.progress())
+        while not _follows(seen):
             restore = seen.state.restore
             if restore.step:
                 show(f"seeding: {restore.step}", restore.done_bytes, restore.total_bytes)
@@ -63,13 +70,12 @@ async def await_following(control: ControlClient, reporter: Reporter) -> bool:
                     f"the secondary does not follow its primary: {seen.problem or 'no progress'}. "
                     "Its processes were left running; see `boreal global status`"
                 )
-            if time.monotonic() - changed > stretched_s(_LASTING_S):
-                if seen.has_volume and not seen.primary.reachable:
-                    reporter.notice(_away(seen, "it rejoins when that region is back"))
-                    return False
-                if seen.problem not in {"", told}:
-                    reporter.notice(f"still waiting: {(told := seen.problem)}")
+            is_lasting = time.monotonic() - changed > stretched_s(_LASTING_S)
+            if is_lasting and seen.has_volume and not seen.primary.reachable:
+                reporter.notice(_away(seen, "it rejoins when that region is back"))
+                return False
             await asyncio.sleep(_POLL_S)
+            seen = await _look(control)
     primary = seen.state.membership.primary_region
     reporter.phase(f"a secondary of {primary}, with a copy of its volume", time.monotonic() - began)
     return True

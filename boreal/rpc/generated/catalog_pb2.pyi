@@ -1722,6 +1722,27 @@ class ClusterState(_message.Message):
     STOPPED: ClusterState.Phase.ValueType  # 5
     DELETING: ClusterState.Phase.ValueType  # 6
 
+    @_typing.final
+    class StartFailuresEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        @_builtins.property
+        def value(self) -> Global___StartFailure: ...
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: Global___StartFailure | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     PHASE_FIELD_NUMBER: _builtins.int
     OBSERVED_GENERATION_FIELD_NUMBER: _builtins.int
     ERROR_FIELD_NUMBER: _builtins.int
@@ -1741,6 +1762,7 @@ class ClusterState(_message.Message):
     ENGINE_VERSION_FIELD_NUMBER: _builtins.int
     PENDING_UPGRADE_FIELD_NUMBER: _builtins.int
     BLUE_GREEN_FIELD_NUMBER: _builtins.int
+    START_FAILURES_FIELD_NUMBER: _builtins.int
     phase: Global___ClusterState.Phase.ValueType
     observed_generation: _builtins.int
     """the last spec that the runtime was given"""
@@ -1792,6 +1814,10 @@ class ClusterState(_message.Message):
     def blue_green(self) -> Global___BlueGreenState:
         """set once both have answered, or one fails to"""
 
+    @_builtins.property
+    def start_failures(self) -> _containers.MessageMap[_builtins.str, Global___StartFailure]:
+        """by instance, until that takes clients"""
+
     def __init__(
         self,
         *,
@@ -1814,14 +1840,43 @@ class ClusterState(_message.Message):
         engine_version: _builtins.str = ...,
         pending_upgrade: Global___PendingUpgrade | None = ...,
         blue_green: Global___BlueGreenState | None = ...,
+        start_failures: _abc.Mapping[_builtins.str, Global___StartFailure] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "blue_green", b"blue_green", "membership", b"membership", "pending_upgrade", b"pending_upgrade", "placement", b"placement", "restore", b"restore"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "blue_green", b"blue_green", "encrypted", b"encrypted", "engine_version", b"engine_version", "error", b"error", "held", b"held", "instances", b"instances", "last_served_writer", b"last_served_writer", "membership", b"membership", "observed_generation", b"observed_generation", "origin_lsn", b"origin_lsn", "pending_upgrade", b"pending_upgrade", "phase", b"phase", "placement", b"placement", "quorum_problem", b"quorum_problem", "restarts_in_place", b"restarts_in_place", "restore", b"restore", "volume_id", b"volume_id", "writer", b"writer"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "blue_green", b"blue_green", "encrypted", b"encrypted", "engine_version", b"engine_version", "error", b"error", "held", b"held", "instances", b"instances", "last_served_writer", b"last_served_writer", "membership", b"membership", "observed_generation", b"observed_generation", "origin_lsn", b"origin_lsn", "pending_upgrade", b"pending_upgrade", "phase", b"phase", "placement", b"placement", "quorum_problem", b"quorum_problem", "restarts_in_place", b"restarts_in_place", "restore", b"restore", "start_failures", b"start_failures", "volume_id", b"volume_id", "writer", b"writer"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ClusterState: _TypeAlias = ClusterState  # noqa: Y015
+
+@_typing.final
+class StartFailure(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ERROR_FIELD_NUMBER: _builtins.int
+    COUNT_FIELD_NUMBER: _builtins.int
+    PERSISTENT_FIELD_NUMBER: _builtins.int
+    error: _builtins.str
+    """the last one"""
+    count: _builtins.int
+    """without the retryable ones"""
+    persistent: _builtins.bool
+    """it is not expected to start without help, although it is still retried"""
+    def __init__(
+        self,
+        *,
+        error: _builtins.str = ...,
+        count: _builtins.int = ...,
+        persistent: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "error", b"error", "persistent", b"persistent"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StartFailure: _TypeAlias = StartFailure  # noqa: Y015
 
 @_typing.final
 class BlueGreenState(_message.Message):

@@ -1202,6 +1202,50 @@ class VolumeCreatedResponse(_message.Message):
 Global___VolumeCreatedResponse: _TypeAlias = VolumeCreatedResponse  # noqa: Y015
 
 @_typing.final
+class StartFailureReport(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CLUSTER_FIELD_NUMBER: _builtins.int
+    INSTANCE_FIELD_NUMBER: _builtins.int
+    ERROR_FIELD_NUMBER: _builtins.int
+    RETRYABLE_FIELD_NUMBER: _builtins.int
+    cluster: _builtins.str
+    instance: _builtins.str
+    error: _builtins.str
+    retryable: _builtins.bool
+    """the cause lies elsewhere and can pass, as a lack of quorum does"""
+    def __init__(
+        self,
+        *,
+        cluster: _builtins.str = ...,
+        instance: _builtins.str = ...,
+        error: _builtins.str = ...,
+        retryable: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "error", b"error", "instance", b"instance", "retryable", b"retryable"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StartFailureReport: _TypeAlias = StartFailureReport  # noqa: Y015
+
+@_typing.final
+class StartFailureReportResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StartFailureReportResponse: _TypeAlias = StartFailureReportResponse  # noqa: Y015
+
+@_typing.final
 class PromoteRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

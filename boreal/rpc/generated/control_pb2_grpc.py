@@ -65,6 +65,11 @@ class ControlStub(object):
                 request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.VolumeCreatedRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.VolumeCreatedResponse.FromString,
                 _registered_method=True)
+        self.ReportStartFailure = channel.unary_unary(
+                '/boreal.Control/ReportStartFailure',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.StartFailureReport.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.StartFailureReportResponse.FromString,
+                _registered_method=True)
         self.Promote = channel.unary_unary(
                 '/boreal.Control/Promote',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.PromoteRequest.SerializeToString,
@@ -169,6 +174,13 @@ class ControlServicer(object):
     def VolumeCreated(self, request, context):
         """The instance that was ordered to create the volume, or the replicator, has done so, durably. A
         restored volume is promoted by this.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ReportStartFailure(self, request, context):
+        """An instance's server has failed, or its agent cannot run. See ClusterState.start_failures.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -293,6 +305,11 @@ def add_ControlServicer_to_server(servicer, server):
                     servicer.VolumeCreated,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.VolumeCreatedRequest.FromString,
                     response_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.VolumeCreatedResponse.SerializeToString,
+            ),
+            'ReportStartFailure': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReportStartFailure,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.StartFailureReport.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.StartFailureReportResponse.SerializeToString,
             ),
             'Promote': grpc.unary_unary_rpc_method_handler(
                     servicer.Promote,
@@ -512,6 +529,33 @@ class Control(object):
             '/boreal.Control/VolumeCreated',
             boreal_dot_rpc_dot_generated_dot_control__pb2.VolumeCreatedRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_control__pb2.VolumeCreatedResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReportStartFailure(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.Control/ReportStartFailure',
+            boreal_dot_rpc_dot_generated_dot_control__pb2.StartFailureReport.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_control__pb2.StartFailureReportResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -61,6 +61,8 @@ class ControlStub:
     """The instance that was ordered to create the volume, or the replicator, has done so, durably. A
     restored volume is promoted by this.
     """
+    ReportStartFailure: _grpc.UnaryUnaryMultiCallable[_control_pb2.StartFailureReport, _control_pb2.StartFailureReportResponse]
+    """An instance's server has failed, or its agent cannot run. See ClusterState.start_failures."""
     Promote: _grpc.UnaryUnaryMultiCallable[_control_pb2.PromoteRequest, _control_pb2.PromoteResponse]
     """Ends the replication into a cluster's volume, and has a writer assigned under a new term. Answers
     once that is durable. Idempotent. NotNow: the volume's WAL is not durable up to `lsn` yet.
@@ -127,6 +129,8 @@ class ControlAsyncStub(ControlStub):
     """The instance that was ordered to create the volume, or the replicator, has done so, durably. A
     restored volume is promoted by this.
     """
+    ReportStartFailure: _aio.UnaryUnaryMultiCallable[_control_pb2.StartFailureReport, _control_pb2.StartFailureReportResponse]  # type: ignore[assignment]
+    """An instance's server has failed, or its agent cannot run. See ClusterState.start_failures."""
     Promote: _aio.UnaryUnaryMultiCallable[_control_pb2.PromoteRequest, _control_pb2.PromoteResponse]  # type: ignore[assignment]
     """Ends the replication into a cluster's volume, and has a writer assigned under a new term. Answers
     once that is durable. Idempotent. NotNow: the volume's WAL is not durable up to `lsn` yet.
@@ -226,6 +230,14 @@ class ControlServicer(metaclass=_abc_1.ABCMeta):
         """The instance that was ordered to create the volume, or the replicator, has done so, durably. A
         restored volume is promoted by this.
         """
+
+    @_abc_1.abstractmethod
+    def ReportStartFailure(
+        self,
+        request: _control_pb2.StartFailureReport,
+        context: _ServicerContext,
+    ) -> _typing.Union[_control_pb2.StartFailureReportResponse, _abc.Awaitable[_control_pb2.StartFailureReportResponse]]:
+        """An instance's server has failed, or its agent cannot run. See ClusterState.start_failures."""
 
     @_abc_1.abstractmethod
     def Promote(
