@@ -57,7 +57,7 @@ class _InNamespace:
     def export(self) -> Export:
         return Export()
 
-    def release(self) -> None:
+    def release(self, *, keep_exported: bool) -> None:
         """Do nothing, because the DuckDB database stays until a user drops it."""
 
 
@@ -82,7 +82,11 @@ class _Iceberg:
     def export(self) -> Export:
         return self.target.status() if self.target else Export()
 
-    def release(self) -> None:
+    def release(self, *, keep_exported: bool) -> None:
         self.target = None
         if self.directory.exists():
+            if not keep_exported:
+                from warehouse.iceberg.target import remove_exported
+
+                remove_exported(self.directory, self.record.iceberg_url, self.record.id)
             shutil.rmtree(self.directory)

@@ -193,8 +193,9 @@ class Destination(Protocol):
     def export(self) -> Export:
         """Return what the target has yet to export, which is nothing if it is queried directly."""
 
-    def release(self) -> None:
-        """Delete what only replication needed, such as staging files.
+    def release(self, *, keep_exported: bool) -> None:
+        """Delete what only replication needed, such as staging files, and without `keep_exported`
+        also the tables that were exported.
 
         It blocks; close the target first.
         """

@@ -11,7 +11,7 @@ import itertools
 import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -19,13 +19,14 @@ import duckdb
 import pyarrow as pa
 
 from boreal.archive.iceberg_url import parse_iceberg_url
-from boreal.errors import BorealError
+from boreal.errors import BorealError, NewerFormat
 from boreal.observability import logs
 from warehouse.iceberg import journal
 from warehouse.iceberg.columns import storable
 from warehouse.iceberg.export import Describe, Exporter
 from warehouse.iceberg.journal import Backlog, Scope
-from warehouse.iceberg.store import Stopped, TableStore
+from warehouse.iceberg.store import NotOurs, Stopped, TableStore
+from warehouse.iceberg.table import IcebergTable
 from warehouse.interfaces import Export
 from warehouse.model import Change, Key, Table, TableId
 from warehouse.replica.errors import translated
@@ -242,6 +243,25 @@ class IcebergTransaction:
         with translated():
             journal.note(self._staged.connection, self._number, table.id, scope, time.time(), keys)
         self._scopes.add(scope)
+
+
+def remove_exported(directory: Path, url: str, integration: str) -> None:
+    """Delete the Iceberg tables that the closed target in `directory` has written to `url`.
+
+    Those that another writer has taken over stay. Raises BorealError, and can then be repeated.
+    """
+    with _open_database(directory, _MEMORY_BYTES) as staging, translated():
+        journal.prepare(staging)
+        tables = journal.exported_directories(staging)
+    if not tables:
+        return
+    with closing(TableStore(parse_iceberg_url(url).location, integration)) as store:
+        for table in tables:
+            try:
+                store.claim()
+                IcebergTable(store, table, retention_s=0).remove()
+            except (NotOurs, NewerFormat) as error:
+                _log.warning("an Iceberg table is left as it is", table=table, why=error.message)
 
 
 def _open_database(directory: Path, memory_bytes: int) -> duckdb.DuckDBPyConnection:

@@ -197,6 +197,4 @@ class Integration:
         source = self._context.connectors.source(record, database, connect, includes)
         if isinstance(goal, DataFilter):
             await stream.follow(source)
-        if goal is _End.REMOVE:
-            await stream.clear()
-        await stream.release(drop)
+        await stream.release(drop, keep_tables=goal is _End.RELEASE)

@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import NoReturn
 
@@ -36,7 +37,7 @@ class _Interruption:
 class Stream:
     """The replication of one source into one target.
 
-    One of `follow`, `clear` and `release` runs at a time. They retry after any error.
+    One of `follow` and `release` runs at a time. They retry after any error.
     """
 
     def __init__(self, name: str, destination: Destination, spools: Path, bounds: Bounds) -> None:
@@ -61,19 +62,21 @@ class Stream:
         while True:
             await self._retry(lambda: self._follow_once(source))
 
-    async def clear(self) -> None:
-        """Drop the target's tables and position, because the data filter has changed."""
+    async def release(self, drop: Callable[[], Awaitable[None]], *, keep_tables: bool) -> None:
+        """End the stream. `drop` makes the source stop retaining its log.
+
+        Without `keep_tables` its tables are dropped, because the data filter has changed.
+        """
 
         async def drop_tables() -> None:
             await self._call((await self._open()).reset, "the data filter has changed")
 
-        await self._retry(drop_tables)
-
-    async def release(self, drop: Callable[[], Awaitable[None]]) -> None:
-        """End the stream and keep its tables. `drop` makes the source stop retaining its log."""
+        if not keep_tables:
+            await self._retry(drop_tables)
         await self._retry(self.close)
         await self._retry(drop)
-        await self._retry(lambda: in_thread(self._destination.release))
+        release = partial(self._destination.release, keep_exported=keep_tables)
+        await self._retry(lambda: in_thread(release))  # last: the source must not wait for a store
 
     async def close(self) -> None:
         """Close the target, if it is open."""

@@ -6,6 +6,7 @@ Method: a real fleet writes to a directory, which the test reads without Boreal.
 from __future__ import annotations
 
 import random
+import shutil
 from contextlib import suppress
 
 from pyiceberg.table import StaticTable
@@ -64,3 +65,27 @@ def test_changes_ddl_and_a_kill(fleet, account, postgres, tmp_path):
         until(lambda: not (tables / "contracts").exists(), "the removal of the failed table")
         assert integration.tables()["contracts"][0] == "Failed"
     assert opened(tables / "accounts")
+
+
+def test_a_database_that_leaves_the_filter_takes_only_its_own_tables(account, postgres, tmp_path):
+    other = postgres.dsn.removesuffix("postgres") + "leaving"
+    postgres.query("create database leaving")
+    for dsn in (postgres.dsn, other):
+        postgres.query("create table items (id int primary key); insert into items values (1)", dsn)
+    stays, leaves = (tmp_path / each / "public" / "items" for each in ("postgres", "leaving"))
+    options = {
+        "TargetArn": f"iceberg://{tmp_path}?interval=1",
+        "DataFilter": "include: postgres.*.*, include: leaving.*.*",
+    }
+    with replicated(account, postgres, "filtered", **options) as integration:
+        for each in (stays, leaves):
+            wait_for(each, [(1,)])
+        users_copy = shutil.copytree(leaves, leaves.with_name("saved"))
+        account.client("rds").modify_integration(
+            IntegrationIdentifier=integration.arn, DataFilter="include: postgres.*.*"
+        )
+        until(lambda: not leaves.exists(), "the removal of the excluded table")
+    until(lambda: not postgres.entry().spec.integrations, "the integration's deletion")
+    assert rows_of(opened(stays)) == [(1,)]
+    assert opened(users_copy)
+    postgres.query("drop database leaving")

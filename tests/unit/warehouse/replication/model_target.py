@@ -56,7 +56,7 @@ class ModelTarget:
     def export(self):
         return Export()
 
-    def release(self):
+    def release(self, *, keep_exported):
         pass
 
     def close(self):
