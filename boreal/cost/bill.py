@@ -50,18 +50,23 @@ class Charges:
         """The sum of the charges for compute, storage and I/O."""
         return self.compute + self.storage + self.io
 
-    def to_json(self) -> dict[str, float]:
-        """The charges and their total, rounded to hundredths."""
-        return {key: round(getattr(self, key), 2) for key in ("compute", "storage", "io", "total")}
+    def to_json(self) -> dict[str, float | None]:
+        """The charges and their total, rounded to hundredths.
+
+        If a price is missing, compute and total are None: a partial sum would pass for the price.
+        """
+        unknown = () if self.priced else ("compute", "total")
+        return {
+            key: None if key in unknown else round(getattr(self, key), 2)
+            for key in ("compute", "storage", "io", "total")
+        }
 
     def to_text(self) -> dict[str, str]:
-        """The charges and their total, formatted for display.
-
-        If a price is missing, compute and total are `unknown`: people would take a partial sum for
-        the price.
-        """
-        texts = {key: f"{amount:,.2f}" for key, amount in self.to_json().items()}
-        return texts if self.priced else texts | {"compute": "unknown", "total": "unknown"}
+        """The charges and their total, formatted for display."""
+        return {
+            key: "unknown" if amount is None else f"{amount:,.2f}"
+            for key, amount in self.to_json().items()
+        }
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -75,7 +75,8 @@ def cost(
                     (by class), volume_bytes (null if unknown)
       unmetered     the clusters without measurements in the period
       standard, io_optimized
-                    compute, storage, io and total, summed over all clusters
+                    compute, storage, io and total, summed over all clusters;
+                    compute and total are null if a price is missing
     """
     import json
     import time

@@ -68,6 +68,9 @@ def test_other_sizes_are_scaled_and_other_families_are_named():
     assert "lacks them: db.x2g.large" in shown
     assert "cheaper" not in shown
     assert shown.count("unknown") == 4  # compute and total, of both storage types
+    printed = Bill(prices=PRICES, clusters=[bill], unmetered=[]).to_json()
+    for charges in (printed["standard"], printed["clusters"][0]["io_optimized"]):
+        assert [key for key, amount in charges.items() if amount is None] == ["compute", "total"]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
