@@ -87,6 +87,19 @@ def test_a_server_that_crashes(postgres: StockPostgres, kind: str) -> None:
     run.stop()
 
 
+def test_a_ledger_can_cancel_its_commits(postgres: StockPostgres) -> None:
+    """Without its synchronous standby, a stock server acknowledges only a cancelled commit."""
+    run = Run(dsn(postgres), make("ledger", **{"cancel-commits": True}), 2 * TIMEOUT_S)
+    postgres.run("alter system set synchronous_standby_names = absent", "select pg_reload_conf()")
+    try:
+        waiting = "select 1 from pg_stat_activity where wait_event = 'SyncRep'"
+        until(lambda: postgres.run(waiting), "a commit to wait")
+        run.wait_for(Outcome.OK, 30)
+    finally:
+        postgres.run("alter system reset synchronous_standby_names", "select pg_reload_conf()")
+        run.stop()
+
+
 def test_a_server_that_freezes(postgres: StockPostgres) -> None:
     """Clients don't wait for it for ever. Whoever asked for a commit does not know what came of it,
     and goes on as another.
