@@ -23,6 +23,7 @@ from tests.e2e.zero_etl.command import rows
 from tests.released.opening import RELEASED
 from tests.support.aws_account import Account
 from tests.support.incidents import expect
+from tests.support.leaks import readable_by_others
 from tests.support.services import only_if
 from tests.support.waiting import until
 from tests.support.wheels import compiled_wheel, uv
@@ -211,6 +212,10 @@ def test_an_unlogged_table_has_its_rows_and_now_passes_them_to_a_clone(upgraded)
     shown = "select n, relpersistence from scratch, pg_class where relname = 'scratch'"
     with clone(upgraded.main, "c") as copy:
         assert upgraded.main.query(shown) == copy.query(shown) == [(7, "u")]
+
+
+def test_no_other_account_reads_what_the_release_has_left(upgraded):
+    assert readable_by_others(upgraded.main.directory) == []
 
 
 def test_the_snapshot_is_restored(upgraded):
