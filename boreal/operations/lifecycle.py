@@ -40,7 +40,7 @@ from boreal.names import (
     is_proxy,
     is_storage_node,
 )
-from boreal.operations import current
+from boreal.operations import current, logical_slots
 from boreal.operations.aws import serve, serve_if_used
 from boreal.operations.backups import await_replicator_tasks, check_archive, renew_replicator
 from boreal.operations.capacity import set_capacity
@@ -113,6 +113,11 @@ async def _send_options(config: ClusterConfig, options: UpOptions, stored: Pendi
     if options.capacity:
         await set_capacity(config, options.capacity)
     if options.settings.items() - stored.settings.items() or name_case.SETTING in options.settings:
+        items = [f"{name}={value}" for name, value in options.settings.items()]
+        if slots := await logical_slots.dropped_by_settings(config, items, ()):
+            loss = logical_slots.loss("Turning logical replication off", slots)
+            where = where_option(config.data_dir)
+            raise BadUsage(f"{loss} It stays on; use `boreal settings{where}`, which asks first")
         await change(config, options.settings)
 
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from boreal.concurrency.waiting import wait_until
 from boreal.engines import MYSQL, POSTGRES
 from boreal.engines.postgres import build_choices
+from boreal.engines.postgres.settings import LOGICAL_REPLICATION, is_on
 from boreal.engines.versions import chosen_build
 from boreal.errors import BadUsage
 from boreal.local import (
@@ -226,7 +227,10 @@ def change_asked_for(
     if options.retention_days is not None:
         change = replace(change, retention_days=options.retention_days)
     if not control_plane_runs(config):  # one that runs has its instances check them first
-        change = replace(change, settings={**change.settings, **options.settings})
+        settings = dict(options.settings)
+        if before and config.like_aurora and not is_on(settings.get(LOGICAL_REPLICATION, "on")):
+            del settings[LOGICAL_REPLICATION]  # a writer must first tell which slots that drops
+        change = replace(change, settings={**change.settings, **settings})
     return change
 
 
