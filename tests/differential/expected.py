@@ -50,6 +50,12 @@ REFUSALS = (
         "empty-unlogged",
     ),
     Refusal(
+        "stock-import",
+        r"unlogged.*staging",
+        "unlogged rows are not in a stock server's WAL",
+        "log-unlogged",
+    ),
+    Refusal(
         "logical-import",
         r"refused: .*large objects",
         "large objects are not replicated",

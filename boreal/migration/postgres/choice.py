@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from boreal.client.control import Place
 from boreal.engines.majors import Major
 from boreal.migration.postgres.live import LivePostgres
-from boreal.migration.postgres.physical.checks import UNLOGGED
 from boreal.migration.postgres.physical.source import PhysicalPostgres
 from boreal.migration.source import Checked, Finding, Method, Severity, note
 
@@ -31,8 +30,6 @@ def _against(physical: PhysicalPostgres, findings: Sequence[Finding]) -> str:
     for finding in findings:
         if finding.severity is Severity.REFUSED:
             return str(finding)
-        if finding.text == UNLOGGED:
-            return f"that would leave behind {finding}"
     if others := physical.other_databases():
         return str(note("that would also copy the other databases", others))
     return ""

@@ -169,6 +169,9 @@ do $$ declare name text; begin
 -- [empty-unlogged]
 truncate staging
 
+-- [log-unlogged]
+alter table staging set logged
+
 -- [reset-unlogged]
 truncate staging restart identity
 

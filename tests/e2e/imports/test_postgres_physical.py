@@ -34,6 +34,7 @@ from tests.support.waiting import TIMEOUT_S, until
 
 POWERS = """
 create role boss superuser login password 'boss-secret';
+grant connect on database shop to boss, postgres;
 grant pg_read_server_files, pg_execute_server_program, pg_write_all_data to clerk;
 grant postgres to auditor;
 grant pg_execute_server_program, boss to pg_monitor;
@@ -143,11 +144,13 @@ def test_a_server_moves_in_whole_and_its_superusers_lose_their_rights(fleet, nam
             # From 17 on, a materialized view is filled without the session's search_path.
             old.execute((SHOP.replace("from a_count", "from public.a_count") + POWERS).encode())
         url = source.url("shop")
+        start = ("import", name, "--from", url, "--method=physical", version, "--yes")
+        assert "shop: public.new_visits, shop: public.scratch" in fleet.boreal(*start, check=False)
+        assert source.leftovers("shop") == []
+        for table in ("scratch", "new_visits"):
+            server.run(f"alter table {table} set logged", database="shop")
         with writing(source, "shop", CHURN):
-            said = fleet.boreal(
-                "import", name, "--from", url, "--method=physical", version, "--yes"
-            )
-            assert "left behind: the contents of unlogged tables" in said
+            said = fleet.boreal(*start)
             assert "pg_monitor in pg_execute_server_program" in said
             assert "still written to" in fleet.boreal(
                 "import", name, "--finish", "--wait=0", check=False
@@ -162,15 +165,12 @@ def test_a_server_moves_in_whole_and_its_superusers_lose_their_rights(fleet, nam
         )
         server.run("create role boreal_late bypassrls")
         server.run("create database copied template shop strategy file_copy")
-        for table in ("scratch", "new_visits"):
-            server.run(f"alter table {table} set logged", database="copied")
         said = fleet.boreal("import", name, "--finish")
         assert "BYPASSRLS: boreal_late" in said
         assert "WARNING" not in said
         assert "boreal_import_" not in said
 
         assert server.run("select slot_name from pg_replication_slots") == []
-        server.run("truncate scratch, new_visits", database="shop")
         for database in ("shop", "copied"):
             with source.connect(database) as old:
                 old.execute("alter table private no force row level security")

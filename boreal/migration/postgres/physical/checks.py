@@ -37,7 +37,6 @@ from boreal.migration.source import Finding, left_behind, note, refused
 SUPERUSER = "select rolname from pg_roles where oid = 10"
 """A query for the name of the bootstrap superuser."""
 DATABASES = "select datname from pg_database where datallowconn and datconnlimit <> -2 order by 1"
-UNLOGGED = "the contents of unlogged tables and sequences"
 
 _LAYOUT = {
     "max_data_alignment": 8,
@@ -176,7 +175,13 @@ _DATABASE_CHECKS = (
             " and has_schema_privilege(relnamespace, 'usage'))"
         ),
     ),
-    (left_behind(UNLOGGED), relations("relpersistence = 'u' and relkind in ('r', 'S')")),
+    (
+        refused(
+            "unlogged tables and sequences, which would arrive empty; run ALTER TABLE ... SET "
+            "LOGGED on the source, or drop them"
+        ),
+        relations("relpersistence = 'u' and relkind in ('r', 'S')"),
+    ),
     (
         left_behind("changed privileges on objects of the system or of extensions"),
         f"{SYSTEM_PRIVILEGES} union all {_OTHER_SYSTEM_PRIVILEGES}",

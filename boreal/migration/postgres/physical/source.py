@@ -5,7 +5,6 @@ The source gets one replication slot, and nothing else.
 
 from __future__ import annotations
 
-import hashlib
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
@@ -61,8 +60,6 @@ _SERVED_S = 120.0
 _LAST_CHANGE_S = 10.0
 _SUPERUSER = "superuser"
 """The key in `Job.notes` of the source's bootstrap superuser. It is set once the slot exists."""
-_UNLOGGED = "unlogged"
-"""A key of `Job.notes`: digests of the unlogged relations that the user has agreed to lose."""
 _AGAIN = "use --abort and import again"
 
 
@@ -78,7 +75,6 @@ class PhysicalPostgres:
         self._server = Server.parse(url)
         self._first = self._server.at(self._server.database or DATABASE)
         self._place, self._major = place, major
-        self._unlogged: Sequence[str] = ()
 
     @property
     def address(self) -> str:
@@ -102,7 +98,6 @@ class PhysicalPostgres:
                 return findings
             findings += checks.check_databases(self._server, source, self._capabilities)
             names = [name for name in column(source, checks.DATABASES) if name != "template1"]
-        self._unlogged = _unlogged(findings)
         if not has_replicator(self._place):
             findings.append(refused("this fleet runs no replicator"))
         return [
@@ -143,11 +138,7 @@ class PhysicalPostgres:
                 slot.drop_slot(source)
                 run(source, f"select pg_create_physical_replication_slot('{slot.name}', true)")
                 job.remember(
-                    {
-                        _SUPERUSER: value(source, checks.SUPERUSER),
-                        _UNLOGGED: " ".join(map(_digest, self._unlogged)),
-                        DATABASE_NOTE: self.database,
-                    }
+                    {_SUPERUSER: value(source, checks.SUPERUSER), DATABASE_NOTE: self.database}
                 )
         else:
             self._grant(replica, job, now)  # the password may have changed
@@ -363,13 +354,6 @@ class PhysicalPostgres:
 def _obstacles(source: Session, job: Job, findings: Sequence[Finding]) -> list[str]:
     """Describe each change on the source that would make a cut-over wrong."""
     found = [f"the source must not have this now: {each}" for each in _refusals(findings)]
-    accepted = set(job.notes.get(_UNLOGGED, "").split())
-    if new := [name for name in _unlogged(findings) if _digest(name) not in accepted]:
-        text = (
-            "these have become unlogged during the import, and would arrive empty; run "
-            "ALTER TABLE ... SET LOGGED on the source, or drop them"
-        )
-        found.append(str(refused(text, new)))
     if value(source, checks.SUPERUSER) != job.notes[_SUPERUSER]:
         found.append(f"the source's first superuser must be named {job.notes[_SUPERUSER]} again")
     return found
@@ -382,14 +366,6 @@ def _report_left_behind(job: Job, findings: Sequence[Finding]) -> None:
         names = tuple(name for name in finding.objects if name != own_slot)
         if finding.severity is Severity.LEFT_BEHIND and names:
             job.reporter.notice(f"{finding.severity}: {replace(finding, objects=names)}")
-
-
-def _unlogged(findings: Sequence[Finding]) -> list[str]:
-    return [name for each in findings if each.text == checks.UNLOGGED for name in each.objects]
-
-
-def _digest(name: str) -> str:
-    return hashlib.blake2s(name.encode(errors="replace"), digest_size=4).hexdigest()
 
 
 def _refusals(findings: Sequence[Finding]) -> list[Finding]:
