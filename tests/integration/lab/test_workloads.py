@@ -97,6 +97,7 @@ def test_a_ledger_can_cancel_its_commits(postgres: StockPostgres) -> None:
         run.wait_for(Outcome.OK, 30)
     finally:
         postgres.run("alter system reset synchronous_standby_names", "select pg_reload_conf()")
+        run.wait_for(Outcome.OK, 100)
         run.stop()
 
 
