@@ -25,6 +25,7 @@ from boreal.rpc.edge import listen, make_server, stop_server
 from boreal.rpc.generated import aws_tunnel_pb2_grpc, compute_pb2_grpc, logins_pb2_grpc
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
+from boreal.system import user_text
 from boreal.system.files import make_public_directory
 from boreal.system.syscalls import check_kernel
 from boreal.system.takeover import allow_takeover
@@ -255,7 +256,7 @@ def main(
             name=InstanceName(name),
             data_dir=data_dir.absolute(),
             engine_dir=(engine_dir or data_dir / "engine").absolute(),
-            master_password=password_file.read_text().strip(),
+            master_password=user_text.read_password(password_file),
             cache_bytes=default_cache_bytes(data_dir) if cache_size is None else cache_size,
             takes_handovers=not no_handover,
             shared_handover_dir=handover_dir.absolute() if handover_dir else None,
