@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import tomllib
 from collections.abc import Collection, Mapping
@@ -13,6 +12,7 @@ from typing import Any, Final
 
 from boreal.errors import BadUsage
 from boreal.model.instance_class import parse_class
+from boreal.system import user_text
 
 BUNDLED: Final = Path(__file__).with_name("prices.toml")
 VARIABLE: Final = "BOREAL_PRICES"
@@ -61,8 +61,7 @@ def load(path: Path | None = None) -> Prices:
     """Read the prices from `path`, else $BOREAL_PRICES, else the bundled file. Raises BadUsage."""
     path = path or Path(os.environ.get(VARIABLE) or BUNDLED)
     try:
-        with path.open("rb") as file:
-            return parse(file.read(_MAX_BYTES + 1))
+        return parse(user_text.read(path, _MAX_BYTES))
     except (OSError, ValueError) as error:
         reason = error.strerror if isinstance(error, OSError) else error
         raise BadUsage(
@@ -71,15 +70,10 @@ def load(path: Path | None = None) -> Prices:
         ) from error
 
 
-def parse(data: bytes) -> Prices:
+def parse(text: str) -> Prices:
     """Parse and validate a price file. Raises ValueError, which names the line or the key."""
-    if len(data) > _MAX_BYTES:
-        raise ValueError(f"the file is larger than {_MAX_BYTES} bytes")
     try:
-        # Windows tools write a byte order mark, or UTF-16.
-        content = tomllib.loads(data.decode(json.detect_encoding(data)))
-    except UnicodeDecodeError:
-        raise ValueError("the text is not UTF-8") from None
+        content = tomllib.loads(text)
     except RecursionError:
         raise ValueError("a value is nested too deeply") from None
     _check_keys(content, ("date", "region", "currency", "standard", "io_optimized"), "")

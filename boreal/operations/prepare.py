@@ -39,6 +39,7 @@ from boreal.names import (
     REPLICATOR,
     ZONES,
 )
+from boreal.operations import init_script_checks
 from boreal.operations.engine_choice import (
     aurora_version_of,
     check_prerequisites,
@@ -260,6 +261,7 @@ def _init_scripts(options: UpOptions, reporter: Reporter) -> init_progress.InitP
         if path.name.startswith(".") or path.is_dir():
             continue
         if path.name.endswith(init_progress.SUFFIXES):
+            init_script_checks.check(path)
             scripts.append(str(path))
         else:
             reporter.notice(f"{path} is not run: it is not a .sql, .sql.gz or .sh file")

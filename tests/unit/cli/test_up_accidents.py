@@ -12,6 +12,7 @@ from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.operations.lifecycle import bring_up
 from boreal.operations.up_options import UpOptions
 from tests.support.cli.fixtures import directory
+from tests.support.ports import free_ports
 
 __all__ = ["directory"]
 
@@ -26,6 +27,17 @@ def test_a_refused_first_up_leaves_the_directory_as_it_was(directory, name):
     with pytest.raises(BadUsage, match="oracle"):
         bring_up(UpOptions(data_dir=directory, engine="oracle"))
     assert set(directory.rglob("*")) == before
+
+
+def test_an_init_script_that_cannot_run_is_refused_before_the_fleet_exists(directory, tmp_path):
+    (tmp_path / "seed.sh").write_bytes(b"true\r\n")
+    writer, reader = free_ports(2)
+    options = UpOptions(
+        data_dir=directory, init_dir=tmp_path, postgres_port=writer, reader_port=reader
+    )
+    with pytest.raises(BadUsage, match=r"seed\.sh has CRLF"):
+        bring_up(options)
+    assert not (directory / "cluster.json").exists()
 
 
 def test_delete_takes_drafts_and_leaves_the_users_copies(tmp_path):

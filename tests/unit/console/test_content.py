@@ -264,7 +264,7 @@ def test_instances_on_kubernetes_are_drawn_in_the_zones_of_their_pods():
 
 def test_a_missing_price_gives_no_total():
     usage = Usage(metered_s=3600, instance_s={"db.x2g.large": 3600}, volume_bytes=1 << 30)
-    listed = prices.parse(prices.BUNDLED.read_bytes())
+    listed = prices.load(prices.BUNDLED)
     bill = Bill(prices=listed, clusters=[project("app", STANDARD, usage, listed)], unmetered=[])
     assert texts(cost._figures(bill)).count("unknown") == 3
     assert texts(cost._bills(bill)).count("unknown") == 4

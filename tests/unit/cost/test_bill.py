@@ -16,7 +16,7 @@ from boreal_cli.cost import lines
 from boreal_cli.table import painted
 
 TEXT = prices.BUNDLED.read_text()
-PRICES = prices.parse(TEXT.encode())
+PRICES = prices.parse(TEXT)
 HOUR = 3600
 
 
@@ -75,8 +75,9 @@ def test_other_sizes_are_scaled_and_other_families_are_named():
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("newline", ["\n", "\r\n"])
-def test_files_saved_on_windows_are_read(encoding, newline):
-    assert prices.parse(TEXT.replace("\n", newline).encode(encoding)) == PRICES
+def test_files_saved_on_windows_are_read(tmp_path, encoding, newline):
+    (tmp_path / "prices.toml").write_text(TEXT, encoding=encoding, newline=newline)
+    assert prices.load(tmp_path / "prices.toml") == PRICES
 
 
 @pytest.mark.parametrize(
@@ -104,11 +105,10 @@ def test_a_mistake_is_refused_with_its_place(tmp_path, monkeypatch, old, new, re
         prices.load()
 
 
-@given(st.integers(0, len(TEXT)), st.integers(0, 12), st.binary(max_size=6))
+@given(st.integers(0, len(TEXT)), st.integers(0, 12), st.text(max_size=6))
 def test_any_edit_gives_prices_or_a_value_error(at, length, inserted):
-    data = TEXT.encode()
     try:
-        found = prices.parse(data[:at] + inserted + data[at + length :])
+        found = prices.parse(TEXT[:at] + inserted + TEXT[at + length :])
     except ValueError:
         return
     assert found.standard.gib_month >= 0
