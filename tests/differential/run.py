@@ -89,6 +89,8 @@ class Run(ExitStack):
         self.chance.seed(step.seed)
         self.may_migrate = self.chance.random() < _MIGRATING_SHARE[self.engine]
         self.statements(ALL_KINDS, _SCRIPTS)
+        # Most operations restart the reader from the volume, which would hide what it has replayed.
+        self._compare_reader(self._next_revision(), comparison.read_contents(self.writer))
         try:
             operation.carry_out(self)
         except _StartOver:
@@ -182,6 +184,8 @@ class Run(ExitStack):
         if self.cluster:
             self.proxy.attach(self.cluster, self.writer)
             routes += (Route.PROXY, Route.PROXY, Route.DATA_API)
+        else:
+            kinds -= {Kind.CASCADES}
         self.workload.run(connectors, routes, kinds, count)
         self.on_both("use-counters")
         self._assigned = comparison.read_assigned_numbers(self.writer)
@@ -280,9 +284,7 @@ class Run(ExitStack):
         revision = self._next_revision()
         expected = comparison.read_contents(self.oracle)
         self._compare_server("the writer", self.writer, expected)
-        reader = self.cluster.reader()
-        until(lambda: _revision(reader) == revision, "the reader to catch up")
-        self._compare_server("the reader", reader, expected)
+        self._compare_reader(revision, expected)
         self._check_proxy()
         if self.engine == POSTGRES:
             listed = self.writer.rows("select datname from pg_database where datname = 'rdsadmin'")
@@ -318,6 +320,11 @@ class Run(ExitStack):
 
         expected = (expected or comparison.read_contents(self.oracle)) | self._assigned
         comparison.assert_same_contents(where, expected, reconnecting(read))
+
+    def _compare_reader(self, revision, expected):
+        reader = self.cluster.reader()
+        until(lambda: _revision(reader) == revision, "the reader to catch up")
+        self._compare_server("the reader", reader, expected)
 
     def _compare_unlogged_table(self):
         """Only a writer can read it. A physical import cannot copy its rows, and says so."""

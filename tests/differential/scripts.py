@@ -23,6 +23,8 @@ class Kind(StrEnum):
     """Fits into any transaction, and uses no counter."""
     SESSION = "session"
     """Has its own transactions, or depends on the session's state."""
+    CASCADES = "cascades"
+    """Needs a Boreal writer if it is replicated: a stock server's binlog stops its replicas."""
     MIGRATION = "migration"
     ACCOUNTS = "accounts"
 

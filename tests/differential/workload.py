@@ -27,7 +27,7 @@ from tests.differential.scripts import (
 from tests.support.random_sql import RandomSql, source_tables
 
 ALL_KINDS = frozenset(Kind)
-ROWS_ONLY = frozenset({Kind.WRITES, Kind.SESSION})
+ROWS_ONLY = frozenset({Kind.WRITES, Kind.SESSION, Kind.CASCADES})
 PROXY_CONNECTIONS = 3
 _OPEN_SCRIPTS = 4
 _KEYS = 60
@@ -35,7 +35,8 @@ _WITHOUT_LOCKS = "constants"
 _GENERATED = Script(name="generated", statements=(), kind=Kind.MIGRATION, weight=8, pins=True)
 _TABLE_NAME = re.compile(
     r"\b(shop|tenants|tenant_\d+|customers|(open_)?orders|audit|(own_)?notes|events|documents"
-    r"|żółw|places|reports|witnessed|bulk|coupons|visits|scratch|copied)\b"
+    r"|żółw|places|reports|witnessed|bulk|coupons|visits|scratch|copied"
+    r"|baskets|items|stickers|archived|shelves|boxes)\b"
 )
 _TEXTS = (
     "",

@@ -18,7 +18,7 @@ import json
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final, NamedTuple, Self
 
-from boreal.engines.mysql.exactness import CASCADES, GENERATING_TABLES, SETTING_CHECKS, is_filtered
+from boreal.engines.mysql.exactness import CASCADES, GENERATING_TABLES, inexact_tables
 from boreal.migration.mysql import inventory
 from boreal.migration.mysql.baseline import Baseline
 from boreal.migration.mysql.inventory import USERS_SCHEMAS, Name
@@ -41,6 +41,13 @@ _SET_TIMES: Final = """SELECT variable_name, CAST(set_time AS CHAR)
 _SESSION_VALUES: Final = """SELECT DISTINCT variable_name, variable_value
     FROM performance_schema.variables_by_thread WHERE variable_name IN %s"""
 _LOST_SESSIONS: Final = "SHOW GLOBAL STATUS LIKE 'Performance_schema_thread_instances_lost'"
+_SETTING_CHECKS: Final = """SELECT 1 FROM information_schema.triggers
+    WHERE LOWER(action_statement) LIKE '%foreign_key_checks%' UNION SELECT 1
+    FROM information_schema.routines WHERE LOWER(routine_definition) LIKE '%foreign_key_checks%'"""
+"""A query that has a row if a stored program may set `foreign_key_checks` within a statement.
+
+A replica uses the statement's first value throughout, and so may run other cascades.
+"""
 _COLUMNS: Final = f"""SELECT table_schema, table_name, ordinal_position, column_name, is_nullable,
     REGEXP_REPLACE(column_type, '^([a-z]*int|year)[(][0-9]+[)]', '$1'),
     REPLACE(collation_name, 'utf8mb3', 'utf8'), column_key = 'PRI'
@@ -102,7 +109,7 @@ class Verified(NamedTuple):
         # If a trigger sets this variable, a replica still uses the statement's first value.
         # A transaction that was open at the comparison may have set it before that time.
         set_at = _set_time(source, "foreign_key_checks")
-        if set_at != self.logging.foreign_key_checks_set_at or source.rows(SETTING_CHECKS):
+        if set_at != self.logging.foreign_key_checks_set_at or source.rows(_SETTING_CHECKS):
             reason = "a foreign key cascades to them, and a session may have set foreign_key_checks"
             found |= dict.fromkeys(_names(source.rows(CASCADES)) & written, reason)
         while children := _cascading_from_others(source, tables - found.keys()) & written:
@@ -175,19 +182,18 @@ def _gap_of_sessions(source: Session, set_at: Mapping[str, str]) -> str:
 
 def _inexact_tables(source: Session, target: Session, tables: set[Name]) -> dict[Name, str]:
     """Return the `tables` whose row events may be applied inexactly, each with the reason."""
-    columns, cascades = set(source.rows(_COLUMNS)), set(source.rows(CASCADES))
-    unshared = (columns ^ set(target.rows(_COLUMNS))) | (cascades ^ set(target.rows(CASCADES)))
     generating = source.rows(GENERATING_TABLES) + target.rows(GENERATING_TABLES)
+    cascades = source.rows(CASCADES), target.rows(CASCADES)
+    shared = inexact_tables([(each.schema, each.name) for each in tables], generating, *cascades)
+    columns = set(source.rows(_COLUMNS))
     inexact = {
-        "they have stored generated columns": _names(generating),
         # A replica then has to find each row by comparing its values.
         "they have no primary key": tables - _names(row for row in columns if row[-1]),
-        "the replication's filter matches their names": {
-            name for name in tables if is_filtered(name.schema)
-        },
-        "their columns or cascades are defined differently here": _names(unshared),
+        "their columns are defined differently here": _names(columns ^ set(target.rows(_COLUMNS))),
     }
-    return {name: reason for reason, names in inexact.items() for name in names & tables}
+    return {Name(*table): reason.value for table, reason in shared.items()} | {
+        name: reason for reason, names in inexact.items() for name in names & tables
+    }
 
 
 def _cascading_from_others(source: Session, equal: set[Name]) -> set[Name]:

@@ -61,6 +61,20 @@ create table `żółw.é ``%s` (
     `it's` set('a', 'b c'), small float, big bigint unsigned, key (`a b`)) row_format = compact
 create table places (
     name varchar(20), place point not null srid 0, flags bit(9), key (name), spatial key (place))
+create table baskets (id int primary key)
+create table items (id int primary key, basket int, foreign key (basket) references baskets (id) on delete cascade)
+create table stickers (basket int, foreign key (basket) references baskets (id) on delete cascade)
+create table archived (basket int)
+create trigger keep_items after insert on archived for each row begin
+    set foreign_key_checks = 0; delete from baskets where id = new.basket;
+    set foreign_key_checks = 1; end
+create trigger label_basket before update on baskets for each row begin
+    set foreign_key_checks = 0; insert into stickers values (new.id);
+    set foreign_key_checks = 1; end
+create table shelves (n int, unique (n))
+create table boxes (shelf int, label int, foreign key (shelf) references shelves (n) on update cascade on delete set null)
+insert into shelves values (1), (2), (3), (4)
+insert into boxes values (1, 1), (2, 2), (2, 2), (3, 3)
 create table visits (id int primary key, at timestamp null, day date as (date(at)) stored)
 create table coupons (id bigint auto_increment primary key, code varchar(80), uses int default 0)
 create table bulk (n int not null, pad text, key (n))

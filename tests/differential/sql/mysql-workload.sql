@@ -28,6 +28,28 @@ insert ignore into notes (id, body) values (<key>, <text>)
 update notes set body = <text> where id > <other>
 select count(*) from own_notes
 
+-- [baskets] kind=cascades weight=2
+insert ignore into baskets values (<key>), (<other>)
+insert ignore into items values (<key>, <key>), (<key> + 1000, <key>), (<other>, <other>)
+insert into stickers values (<key>), (<key>), (<other>)
+delete baskets, items from baskets straight_join items on basket = baskets.id where baskets.id = <key>
+
+-- [baskets] kind=cascades
+insert ignore into baskets values (<key>)
+insert ignore into items values (<key>, <key>)
+insert into archived values (<key>)
+
+-- [baskets] kind=cascades
+insert ignore into baskets values (<key>)
+insert ignore into items values (<key>, <key>)
+update baskets set id = id + 1000 where id = <key>
+
+-- [shelves] kind=cascades weight=2
+update shelves set n = n + 1 order by n desc
+insert into shelves values (1)
+insert into boxes values (1, <key>)
+delete from shelves where n = <key>
+
 -- [events] weight=2
 insert ignore into events
     values (<key>, <small>, <time>, json_object('a', <small>, 'b', <text>, 'c', <key>.50))

@@ -13,6 +13,7 @@
  *	shown_variables.c	--like-aurora: the values of the binlog variables and read-only flags
  *	privileges.c		MySQL 8.0's SET_USER_ID
  *	replay.c			an applier replays only what its agent allows, under the source's settings
+ *	cascades.c			an applier's foreign keys change the rows that the writer's did
  *	table_cache.c		caches no table that was opened under a session's own settings
  *	agent.c				asks the agent
  *	faults.c			ALTER SYSTEM CRASH and ALTER SYSTEM SIMULATE
@@ -22,7 +23,7 @@
  *	online_ddl.c		holds back a table's writes during such DDL, for the same reason
  *	snapshot_reads.c	a reader's sessions take no row locks, and see only what is committed
  *	write_counters.c	counts the clients' commits and refused writes
- *	virtual_table.c		wraps methods of the server's classes for those three
+ *	virtual_table.c		wraps methods of the server's classes for other files
  *	session_variables.c	Aurora's session variables
  *	aurora_reader.c		--like-aurora: a reader's errors and temporary tables
  *	hidden_replication.c	--like-aurora: hides that readers replicate the binlog
@@ -149,7 +150,7 @@ init(void *plugin)
 	return !(init_tokens() && init_replay() && init_purge() && init_online_ddl() &&
 			 init_snapshot_reads() && show_role_as_innodb_read_only() && init_session_report() &&
 			 init_write_counters() && init_like_aurora() && init_hidden_replication() &&
-			 init_binlog() && register_functions());
+			 init_binlog() && init_cascades() && register_functions());
 }
 
 static int

@@ -50,6 +50,7 @@ bool is_among(const char *command, const char *const *prefixes);
 bool check_abi(void); /* false if the server differs from server.h; it logs in what */
 size_t bytes_of_symbol(const void *start); /* of one that the server exports; else 0 */
 bool make_writable(void *pointer); /* one in the server's constant data; false if it cannot */
+size_t find_method(const Method *methods, Method); /* its slot; 0 if it has none */
 bool replace_method(Method *methods, Method original, Method wrapper); /* false if it cannot */
 bool init_like_aurora(void);
 bool is_version_3(void); /* of Aurora MySQL, in either mode */
@@ -72,6 +73,10 @@ void release_purge(Session *);
 bool init_replay(void);
 bool prepare_replay(Session *, const QueryEvent *); /* false if the statement must fail */
 bool prepare_change(Session *, const TableEvent *); /* likewise */
+bool log_savepoint(Session *, const char *text);	/* false if it cannot */
+bool init_cascades(void);
+int commit_in_order(void *binlog, Session *, bool is_whole_transaction); /* as binlog_commit */
+void note_row_mark(const QueryEvent *);									 /* of an applier */
 void watch_settings(Session *);
 void end_statement(Session *);
 void end_command(Session *);
@@ -102,6 +107,7 @@ void stop_reports(void); /* of this thread's former session */
 void note_session_state(Session *, const QueryEvent *);
 void report_session_state(Session *, const CommandEvent *);
 bool init_write_counters(void);
+unsigned long long logged_position(Session *);
 void count_refusal(Session *, const CommandEvent *);
 void init_disk_full(void);
 bool refuse_on_full_disk(Session *, const QueryEvent *);

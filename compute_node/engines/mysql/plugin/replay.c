@@ -208,7 +208,7 @@ use_time_zone(Session *session)
 	return zone.start;
 }
 
-static bool
+bool
 log_savepoint(Session *session, const char *text)
 {
 	uint64_t *sql_mode = session_value(mode, session);
@@ -451,6 +451,7 @@ may_replay(Session *session, const QueryEvent *event)
 	const Settings logged = adopt_settings(session, event);
 
 	keep_sql_mode(session, event);
+	note_row_mark(event);
 	if (!is_command(event->command, TRANSACTION_CONTROL))
 		watch_statement(session, event);
 	else if (!starts_with(event->query, OWN_VALUE))

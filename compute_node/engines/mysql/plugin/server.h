@@ -313,7 +313,7 @@ typedef struct UserVariable
 	bool is_unsigned;
 } UserVariable;
 
-enum { SESSION_SCOPE = 1, OPTION_NOT_AUTOCOMMIT = 1 << 19 };
+enum { SESSION_SCOPE = 1, OPTION_NOT_AUTOCOMMIT = 1 << 19, OPTION_NO_FOREIGN_KEY_CHECKS = 1 << 26 };
 int get_user_var_str(const char *name, char *value, size_t size, unsigned decimals, int *is_null);
 long long thd_test_options(Session *, long long options);
 bool has_transaction_status(Session *) __asm__("_Z36thd_in_active_multi_stmt_transactionPK3THD");
@@ -407,6 +407,40 @@ enum { HA_EXTRA_NO_READ_LOCKING = 48 };
 int innobase_extra(void *handler,
 				   int request) __asm__("_ZN11ha_innobase5extraE17ha_extra_function");
 
+typedef struct Handler Handler;
+
+typedef struct InnodbIndex /* dict_index_t */
+{
+	uint64_t id;
+	void *heap;
+	const char *name, *table_name;
+	void *table;
+} InnodbIndex;
+
+enum { HA_ERR_RBR_LOGGING_FAILED = 161, CLUSTERED_INDEX = 64 /* MAX_KEY */ };
+#define GENERATED_CLUSTERED_INDEX "GEN_CLUST_INDEX" /* of a table without a primary key */
+
+typedef int RowChange(Handler *, const void *row);
+typedef int RowUpdate(Handler *, const void *before, void *after);
+
+RowChange innobase_write_row __asm__("_ZN11ha_innobase9write_rowEPh");
+RowUpdate innobase_update_row __asm__("_ZN11ha_innobase10update_rowEPKhPh");
+RowChange innobase_delete_row __asm__("_ZN11ha_innobase10delete_rowEPKh");
+InnodbIndex *innobase_index(Handler *,
+							unsigned number) __asm__("_ZN11ha_innobase18innobase_get_indexEj");
+bool is_referenced(const void *table) __asm__(
+	"_Z39dict_table_is_referenced_by_foreign_keyPK12dict_table_t");
+
+bool is_temporary_name(const char *table_name) __asm__("_Z27row_is_mysql_tmp_table_namePKc");
+
+enum { TRANSACTION_MIN_BYTES = 512 }; /* of trx_t */
+
+void **innodb_transaction(Session *) __asm__("_Z10thd_to_trxP3THD");
+/* Creates the session's transaction, or copies foreign_key_checks and unique_checks into it. */
+void *refresh_innodb_transaction(Session *) __asm__("_Z16check_trx_existsP3THD");
+/* The result is a plain struct of this one member, which both processors return as an integer. */
+uint64_t undo_number(void *transaction) __asm__("_Z15trx_savept_takeP5trx_t");
+
 /* --- in-place ALTER TABLE -------------------------------------------------------------------- */
 
 enum {
@@ -471,6 +505,16 @@ extern Method binlog_methods[] __asm__("_ZTV13MYSQL_BIN_LOG");
 int binlog_commit(void *binlog, Session *,
 				  bool is_whole_transaction) __asm__("_ZN13MYSQL_BIN_LOG6commitEP3THDb");
 void thd_binlog_pos(Session *, const char **file, unsigned long long *position);
+
+enum { BINLOG_FORMAT_MIXED = 0 };
+
+extern Method delete_event_methods[] __asm__("_ZTV21Delete_rows_log_event");
+
+/* `applier` is a Relay_log_info. */
+int
+apply_rows_event(void *event,
+				 void *applier) __asm__("_ZN14Rows_log_event14do_apply_eventEPK14Relay_log_info");
+void clear_tables_to_lock(void *applier) __asm__("_ZN14Relay_log_info20clear_tables_to_lockEv");
 
 /* --- what clients see of a reader ------------------------------------------------------------ */
 

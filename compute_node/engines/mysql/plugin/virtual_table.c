@@ -49,19 +49,24 @@ make_writable(void *pointer)
 	return mprotect(page, page_bytes, PROT_READ | PROT_WRITE | execute) == 0;
 }
 
-bool
-replace_method(Method *methods, Method original, Method wrapper)
+size_t
+find_method(const Method *methods, Method method)
 {
 	const size_t slots = bytes_of_symbol(methods) / sizeof *methods;
 
 	for (size_t slot = VIRTUAL_TABLE_HEADER; slot < slots; slot++)
-	{
-		if (methods[slot] != original)
-			continue;
-		if (!make_writable(&methods[slot]))
-			return false;
-		methods[slot] = wrapper;
-		return true;
-	}
-	return false;
+		if (methods[slot] == method)
+			return slot;
+	return 0;
+}
+
+bool
+replace_method(Method *methods, Method original, Method wrapper)
+{
+	const size_t slot = find_method(methods, original);
+
+	if (!slot || !make_writable(&methods[slot]))
+		return false;
+	methods[slot] = wrapper;
+	return true;
 }

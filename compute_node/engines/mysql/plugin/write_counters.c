@@ -17,7 +17,7 @@ StatusVariable write_counters[] = {
 };
 
 /* The end of the session's last transaction in the binlog; 0 at the start of a statement. */
-static unsigned long long
+unsigned long long
 logged_position(Session *session)
 {
 	unsigned long long position = 0;
@@ -31,7 +31,7 @@ static int
 commit_and_count(void *binlog, Session *session, bool is_whole_transaction)
 {
 	const unsigned long long before = logged_position(session);
-	const int failure = binlog_commit(binlog, session, is_whole_transaction);
+	const int failure = commit_in_order(binlog, session, is_whole_transaction);
 
 	if (!failure && logged_position(session) != before && !is_replication_applier(session) &&
 		is_client(session))

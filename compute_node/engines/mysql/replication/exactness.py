@@ -14,14 +14,9 @@ from pymysql.converters import escape_str
 
 from boreal.comparison.server import Pair, Server, Table
 from boreal.comparison.table import catch_up
+from boreal.engines.mysql import exactness
 from boreal.engines.mysql.compared_server import USERS_TABLES
-from boreal.engines.mysql.exactness import (
-    CASCADES,
-    EVICTS_TABLES,
-    GENERATING_TABLES,
-    SETTING_CHECKS,
-    is_filtered,
-)
+from boreal.engines.mysql.exactness import CASCADES, EVICTS_TABLES, GENERATING_TABLES, Inexact
 from boreal.engines.mysql.schema_changes import ALTER_COUNT, DEFINITIONS, digest
 
 # ruff: noqa: S608 - the queries are composed of constants and quoted values
@@ -40,8 +35,6 @@ _WRITES: Final = """SELECT update_time,
 
 It reads `update_time`. Where the next write might not change that, any commit counts as a write.
 """
-_CHECKS_SET_AT: Final = """SELECT set_time, '' FROM performance_schema.variables_info
-    WHERE variable_name = 'foreign_key_checks'"""
 
 
 async def schema_version(blue: Server) -> str:
@@ -74,20 +67,16 @@ async def inexact_tables(pair: Pair, tables: Collection[Table]) -> dict[Table, s
 
     Each maps to a query whose result changes when blue writes to it; empty if there is none.
     """
-    await catch_up(pair)  # only green shows blue's triggers to this agent
-    rows = await pair.source.rows(GENERATING_TABLES) + await pair.replica.rows(GENERATING_TABLES)
-    generating = set(map(Table._make, rows))
-    ((evicts,),) = await pair.source.rows(EVICTS_TABLES)
-    found = {
-        table: _WRITES.format(
-            evicts=evicts, schema=escape_str(table.database), name=escape_str(table.name)
-        )
-        for table in tables
-        if table in generating or is_filtered(table.database)
+    blue, green = pair.source, pair.replica
+    await catch_up(pair)  # green may lack blue's latest DDL
+    generating = await blue.rows(GENERATING_TABLES) + await green.rows(GENERATING_TABLES)
+    cascades = await blue.rows(CASCADES), await green.rows(CASCADES)
+    ((evicts,),) = await blue.rows(EVICTS_TABLES)
+    return {
+        Table(schema, name): ""
+        if reason is Inexact.OTHER_CASCADES  # green may change it without any write on blue
+        else _WRITES.format(evicts=evicts, schema=escape_str(schema), name=escape_str(name))
+        for (schema, name), reason in exactness.inexact_tables(
+            tables, generating, *cascades
+        ).items()
     }
-    cascades = {*await pair.source.rows(CASCADES)}
-    if await pair.replica.rows(SETTING_CHECKS):
-        for table in {Table(*row[:2]) for row in cascades}.intersection(tables):
-            found[table] = " UNION ALL ".join(filter(None, (found.get(table), _CHECKS_SET_AT)))
-    unshared = cascades ^ {*await pair.replica.rows(CASCADES)}
-    return found | {table: "" for row in unshared if (table := Table(*row[:2])) in tables}

@@ -73,15 +73,16 @@ def purge_binlogs(source):
     until(lambda: len(source.run(purge, "show binary logs")) == 1, "the purge")
 
 
-async def replay(script, server, replica, charset="utf8mb4"):
-    """Run the script at the writer, and return once the reader has applied it.
+def statements_of(script):
+    """Within a stored program, `|` stands for a semicolon."""
+    return [each.replace("|", ";") for each in script.split(";")]
 
-    Within a stored program, `|` stands for a semicolon.
-    """
-    statements = [each.replace("|", ";") for each in script.split(";")]
+
+async def replay(script, server, replica, charset="utf8mb4"):
+    """Run the script at the writer, and return once the reader has applied it."""
     with server.admin() as session:
         session.set_character_set(charset)
-        ((gtids,),) = run(session, "use d", *statements, "select @@gtid_executed")
+        ((gtids,),) = run(session, "use d", *statements_of(script), "select @@gtid_executed")
     context = SimpleNamespace(
         config=replace(replica.config, tls_dir=None),
         binaries=replica.binaries,

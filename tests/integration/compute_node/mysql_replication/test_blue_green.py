@@ -93,24 +93,6 @@ async def test_a_cascade_that_only_green_has(switchover, server, source):
         await switchover.take_over()
 
 
-async def test_a_cascade_that_only_green_runs(switchover, source):
-    source.run(
-        *("use d", "insert t values (1)", "create table purges (n int key)"),
-        "create table child (n int key, foreign key (n) references t (n) on delete cascade)",
-        """create table computed (n int key, twice char(9) as (2 * n) stored, parent int,
-            foreign key (parent) references t (n) on delete cascade)""",
-        "insert child values (1)",
-        """create trigger purging after insert on purges for each row begin
-            set foreign_key_checks = 0; delete from t; set foreign_key_checks = 1; end""",
-    )
-    await switchover.compare()
-    source.run("insert d.t values (2)", "insert d.child values (2)")
-    assert "child" not in await switchover.take_over()
-    source.run("insert d.purges values (1)")
-    with pytest.raises(Failed, match=r"differ from blue's in d.child\."):
-        await switchover.take_over()
-
-
 async def test_a_database_that_the_replication_filter_matches(switchover, server, source):
     for statement in ("create database `sys.d`", "create table `sys.d`.t (n int key)"):
         source.run("set sql_log_bin = 0", statement)

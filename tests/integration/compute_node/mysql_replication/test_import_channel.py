@@ -234,9 +234,9 @@ def test_the_cutover_reads_no_table_whose_changes_arrive_exactly(server, source)
         "computed": "they have stored generated columns",
         "dependent": "a foreign key cascades to them from such a table",
         "keyless": "they have no primary key",
-        "signed": "their columns or cascades are defined differently here",
-        "orphaned": "their columns or cascades are defined differently here",
-        "collated": "their columns or cascades are defined differently here",
+        "signed": "their columns are defined differently here",
+        "orphaned": "their cascades are defined differently here",
+        "collated": "their columns are defined differently here",
         "filtered": "the replication's filter matches their names",
         "late": "they were created since the last comparison began",
     }

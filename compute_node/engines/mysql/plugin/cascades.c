@@ -1,0 +1,281 @@
+/*
+ * Has an applier's foreign keys change the rows that the writer's did.
+ *
+ * The binlog lacks the changes of cascades, so an applier makes them again. From a stock server's
+ * binlog it gets other results in five cases, each of which the writer avoids here:
+ *
+ * - An applier keeps a statement's first value of foreign_key_checks, which a trigger may change.
+ *   The writer ends the statement in the binlog when the value changes.
+ * - InnoDB keeps a trigger's value for the caller's later rows, but the binlog has the caller's.
+ *   The writer puts OPPOSITE_CHECKS before such a row, and an applier gives InnoDB that value.
+ * - Without a primary key, an applier changes the rows of an event in the order of an index.
+ *   The writer gives each updated or deleted row of such a parent an event of its own.
+ * - Parallel appliers do not wait for a change to such a parent before they change its children.
+ *   The writer makes all later transactions depend on that change.
+ * - A DELETE logs a row even if a cascade has just deleted it, and an applier stops there (MySQL's
+ *   bug 102586). The writer puts ALREADY_DELETED before such a row, and an applier skips it.
+ *
+ * Invariants: a marked row is alone in its statement in the binlog, and the writer's own results
+ * are a stock server's. test_cascades.py compares a stock server, a writer and a reader.
+ */
+#include "plugin.h"
+
+#include <stdio.h>
+#include <string.h>
+
+/* No client can log these, because the server logs a savepoint without its comments. */
+#define ALREADY_DELETED "SAVEPOINT `boreal_cascade` /* the next row is already deleted */"
+#define OPPOSITE_CHECKS                                                                            \
+	"SAVEPOINT `boreal_cascade` /* invert foreign_key_checks for the next row */"
+
+static void *binlog_format;
+static size_t check_foreigns_offset; /* in trx_t */
+
+/* Those of partitioned tables, which have no exported symbols. */
+static RowChange *innopart_write_row, *innopart_delete_row;
+static RowUpdate *innopart_update_row;
+
+/* Of the last row that this thread's session changed. */
+static __thread bool was_unchecked, was_marked;
+
+/* Of its open transaction, or of one that it has rolled back. */
+static __thread bool has_changed_keyless_parent;
+
+/* Of an applier. */
+static __thread bool skips_next_row, inverts_next_row;
+
+static bool
+is_unchecked(Session *session)
+{
+	return thd_test_options(session, OPTION_NO_FOREIGN_KEY_CHECKS) != 0;
+}
+
+/* InnoDB's copy of foreign_key_checks, which it takes whenever a statement starts on a table. */
+static bool *
+check_foreigns(Session *session)
+{
+	return (bool *) *innodb_transaction(session) + check_foreigns_offset;
+}
+
+/* --- a changed row --------------------------------------------------------------------------- */
+
+/* The server logs a row right after its handler has changed it. These return a handler's error. */
+static int
+begin_row(void)
+{
+	Session *session = current_session();
+	const bool ends_statement = is_unchecked(session) != was_unchecked || was_marked;
+
+	was_unchecked = is_unchecked(session);
+	if (inverts_next_row)
+		*check_foreigns(session) = was_unchecked;
+	was_marked = inverts_next_row = false;
+	return ends_statement && flush_row_events(session, true, true) ? HA_ERR_RBR_LOGGING_FAILED : 0;
+}
+
+static int
+mark_row(const char *mark)
+{
+	was_marked = true;
+	return log_savepoint(current_session(), mark) ? 0 : HA_ERR_RBR_LOGGING_FAILED;
+}
+
+/* Only for a row that will be logged, because a statement's last event must carry its end. */
+static int
+end_row(Handler *handler, bool is_insert)
+{
+	Session *session = current_session();
+	const InnodbIndex *index = innobase_index(handler, CLUSTERED_INDEX);
+
+	if (options.reader || is_temporary_name(index->table_name))
+		return 0;
+
+	const bool is_keyless_parent =
+		strcmp(index->name, GENERATED_CLUSTERED_INDEX) == 0 && is_referenced(index->table);
+
+	has_changed_keyless_parent |= is_keyless_parent;
+	if (*check_foreigns(session) == is_unchecked(session))
+		return mark_row(OPPOSITE_CHECKS);
+	if (is_keyless_parent && !is_insert && flush_row_events(session, false, true))
+		return HA_ERR_RBR_LOGGING_FAILED;
+	return 0;
+}
+
+static int
+write_row(Handler *handler, const void *row)
+{
+	int error = begin_row();
+
+	if (error || (error = innobase_write_row(handler, row)))
+		return error;
+	return end_row(handler, true);
+}
+
+static int
+update_row(Handler *handler, const void *before, void *after)
+{
+	int error = begin_row();
+
+	if (error || (error = innobase_update_row(handler, before, after)))
+		return error;
+	return end_row(handler, false);
+}
+
+static int
+delete_row(Handler *handler, const void *row)
+{
+	void *transaction = *innodb_transaction(current_session());
+	const uint64_t undo_before = undo_number(transaction);
+	int error = begin_row();
+
+	if (error || (error = innobase_delete_row(handler, row)))
+		return error;
+	/* InnoDB also reports success if it has changed nothing. */
+	return undo_number(transaction) == undo_before ? mark_row(ALREADY_DELETED)
+												   : end_row(handler, false);
+}
+
+/* A partitioned table has no foreign keys, but its rows can share a statement with such a table. */
+static int
+write_partitioned_row(Handler *handler, const void *row)
+{
+	const int error = begin_row();
+
+	return error ? error : innopart_write_row(handler, row);
+}
+
+static int
+update_partitioned_row(Handler *handler, const void *before, void *after)
+{
+	const int error = begin_row();
+
+	return error ? error : innopart_update_row(handler, before, after);
+}
+
+static int
+delete_partitioned_row(Handler *handler, const void *row)
+{
+	const int error = begin_row();
+
+	return error ? error : innopart_delete_row(handler, row);
+}
+
+/*
+ * The server takes a transaction's dependencies from its rows' keys only if the session's format is
+ * ROW at the commit. Otherwise all later transactions wait for it. Its rows are logged by now.
+ */
+int
+commit_in_order(void *binlog, Session *session, bool is_whole_transaction)
+{
+	if (!has_changed_keyless_parent)
+		return binlog_commit(binlog, session, is_whole_transaction);
+
+	unsigned long *format = session_value(binlog_format, session);
+	const unsigned long own_format = *format;
+	const unsigned long long position = logged_position(session);
+
+	*format = BINLOG_FORMAT_MIXED;
+
+	const int failure = binlog_commit(binlog, session, is_whole_transaction);
+
+	*format = own_format;
+	if (logged_position(session) != position)
+		has_changed_keyless_parent = false;
+	return failure;
+}
+
+/* --- an applier ------------------------------------------------------------------------------ */
+
+static bool
+is_mark(Text query, const char *mark)
+{
+	return query.length == strlen(mark) && memcmp(query.start, mark, query.length) == 0;
+}
+
+void
+note_row_mark(const QueryEvent *event)
+{
+	skips_next_row = is_mark(event->query, ALREADY_DELETED);
+	inverts_next_row = is_mark(event->query, OPPOSITE_CHECKS);
+}
+
+/* Without its statement's tables, the server skips a row, as for a replication filter. */
+static int
+apply_deletes(void *event, void *applier)
+{
+	if (skips_next_row)
+		clear_tables_to_lock(applier);
+	skips_next_row = false;
+	return apply_rows_event(event, applier);
+}
+
+/* --- the wrappers ---------------------------------------------------------------------------- */
+
+/* Returns the method that it has replaced for partitioned tables; NULL if it fails. */
+static Method
+wrap_handlers(Method original, Method wrapper, Method partitioned_wrapper)
+{
+	const size_t slot = find_method(innobase_methods, original);
+	const Method partitioned = innopart_methods[slot];
+
+	return replace_method(innobase_methods, original, wrapper) &&
+				   replace_method(innopart_methods, partitioned, partitioned_wrapper)
+			   ? partitioned
+			   : NULL;
+}
+
+static bool
+wrap_row_changes(void)
+{
+	innopart_write_row = (RowChange *) wrap_handlers(
+		(Method) innobase_write_row, (Method) write_row, (Method) write_partitioned_row);
+	innopart_update_row = (RowUpdate *) wrap_handlers(
+		(Method) innobase_update_row, (Method) update_row, (Method) update_partitioned_row);
+	innopart_delete_row = (RowChange *) wrap_handlers(
+		(Method) innobase_delete_row, (Method) delete_row, (Method) delete_partitioned_row);
+	return innopart_write_row && innopart_update_row && innopart_delete_row;
+}
+
+/*
+ * The member lies behind a mutex, whose size depends on the processor. It is the one byte of an
+ * idle transaction that changes with the session's foreign_key_checks.
+ */
+static bool
+find_check_foreigns(void)
+{
+	Session *session = current_session();
+	void *variable = find_variable("foreign_key_checks", strlen("foreign_key_checks"));
+
+	if (!session || !variable)
+		return false;
+
+	uint64_t *option_bits = session_value(variable, session);
+	char opposite[TRANSACTION_MIN_BYTES];
+	size_t changed = 0;
+
+	*option_bits ^= OPTION_NO_FOREIGN_KEY_CHECKS;
+	memcpy(opposite, refresh_innodb_transaction(session), sizeof opposite);
+	*option_bits ^= OPTION_NO_FOREIGN_KEY_CHECKS;
+
+	const char *transaction = refresh_innodb_transaction(session);
+
+	for (size_t offset = 0; offset < sizeof opposite; offset++)
+		if (transaction[offset] != opposite[offset])
+		{
+			check_foreigns_offset = offset;
+			changed++;
+		}
+	return changed == 1 && *check_foreigns(session) != is_unchecked(session);
+}
+
+bool
+init_cascades(void)
+{
+	binlog_format = find_variable("binlog_format", strlen("binlog_format"));
+	if (binlog_format && find_check_foreigns() && wrap_row_changes() &&
+		replace_method(delete_event_methods, (Method) apply_rows_event, (Method) apply_deletes))
+		return true;
+	fprintf(stderr, "Boreal's plugin cannot replicate the cascades of this build of MySQL. "
+					"Use the bundled MySQL\n");
+	return false;
+}
