@@ -1,4 +1,4 @@
-"""Goal: scripts and the exports of other programs pass an import's check, unless cut or garbled.
+"""Goal: scripts and the exports of other programs pass an import's check, unless they are cut.
 
 Method: small files in each program's form, whole, with a statement appended, and cut at every byte.
 """
