@@ -24,7 +24,7 @@ import psycopg
 
 from boreal.engines.postgres.installation import client_program
 from boreal.names import HOST, connection_string
-from tests.deploy.docker_engine import compose, docker, logged_crashes, run
+from tests.deploy.docker_engine import compose, dead_proxy, docker, logged_crashes, run
 from tests.deploy.image import REPOSITORY, make_command
 from tests.support import sql
 from tests.support.aws_account import Account
@@ -302,8 +302,8 @@ def composed_cluster(
     image: str, *arguments: str, system: str = "", **variables: str
 ) -> Iterator[ComposedCluster]:
     """A running cluster, removed with its data afterwards. `system` is what `uname` tells make."""
-    with tempfile.TemporaryDirectory(prefix="boreal-secrets-") as secrets:
-        cluster = ComposedCluster(image, Path(secrets), variables, system)
+    with tempfile.TemporaryDirectory(prefix="boreal-secrets-") as secrets, dead_proxy() as proxy:
+        cluster = ComposedCluster(image, Path(secrets), proxy | variables, system)
         try:
             cluster.up(*arguments)
             yield cluster

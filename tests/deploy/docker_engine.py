@@ -5,6 +5,7 @@ Also the base image that the Dockerfile asks for, made by debootstrap where no r
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import subprocess
@@ -19,6 +20,7 @@ from tests.support.services import unavailable
 from tests.support.waiting import TIMEOUT_S
 
 BASE_IMAGE = "python:3.11-slim-bookworm"
+DEAD_PROXY = "http://127.0.0.1:9"
 _START_S = 60.0
 _PULL_S = 120.0
 _BOOTSTRAP_S = 900.0
@@ -51,6 +53,23 @@ def run(
     if check and done.returncode != 0:
         raise AssertionError(f"{' '.join(command)} failed:\n{done.stdout[-4000:]}")
     return done.stdout
+
+
+@contextmanager
+def dead_proxy() -> Iterator[dict[str, str]]:
+    """Yield the variables with which Docker passes a proxy into every container. Nothing listens
+    at its address, so whatever uses it fails.
+    """
+    own = Path(os.environ.get("DOCKER_CONFIG") or Path.home() / ".docker")
+    config = {"proxies": {"default": {"httpProxy": DEAD_PROXY, "httpsProxy": DEAD_PROXY}}}
+    with tempfile.TemporaryDirectory(prefix="boreal-docker-") as directory:
+        for entry in own.glob("*"):  # such as the plugins and the contexts
+            if entry.name == "config.json":
+                config = json.loads(entry.read_text()) | config
+            else:
+                Path(directory, entry.name).symlink_to(entry)
+        Path(directory, "config.json").write_text(json.dumps(config))
+        yield {"DOCKER_CONFIG": directory}
 
 
 def logged_crashes(*containers: str) -> set[str]:

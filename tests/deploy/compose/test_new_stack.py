@@ -14,7 +14,8 @@ from tests.deploy.compose.stack import (
     NODES,
     Running,
 )
-from tests.deploy.docker_engine import docker, run
+from tests.deploy.docker_engine import DEAD_PROXY, docker, run
+from tests.deploy.image import REPOSITORY
 from tests.support.command import BOREAL
 from tests.support.waiting import until
 
@@ -88,3 +89,11 @@ def test_connections_are_handed_over(running: Running) -> None:
     endpoints = running.cluster.inspect("endpoints")["NetworkSettings"]["Networks"].values()
     assert address in {network["Gateway"] for network in endpoints}
     assert port == 5432
+
+
+def test_the_containers_do_not_use_dockers_proxy(running: Running) -> None:
+    stack = {"BOREAL_STACK": running.cluster.variables["COMPOSE_PROJECT_NAME"]}
+    inside = partial(run, timeout_s=60, environment=stack)
+    script = str(REPOSITORY / "deploy" / "exec.sh")
+    assert DEAD_PROXY in inside([script, "printenv", "https_proxy"])
+    assert '"main"' in inside([script, "aws", "rds", "describe-db-clusters"])
