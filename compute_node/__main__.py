@@ -60,8 +60,6 @@ async def serve(config: ComputeConfig, engine_class: type[Engine]) -> bool:
     engine = engine_class(config)
     if risk := untested(engine.name, engine.info.version):
         _log.warning("the engine's version is untested", why=risk)
-    if config.access_keys and not config.known_as:
-        _log.warning("without --known-as, IAM tokens for any host and port are accepted")
     agent = Agent(engine)
     server = make_server()
     service = ComputeService(agent)
@@ -206,7 +204,7 @@ def _checked(_context: click.Context, _option: click.Parameter, value: Sequence[
     multiple=True,
     metavar="HOST:PORT",
     callback=_checked,
-    help="An address that IAM tokens may be signed for.  [default: anything]",
+    help="An address that IAM tokens may be signed for, besides the cluster's endpoints.",
 )
 @click.option(
     "--encrypt",

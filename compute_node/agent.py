@@ -238,7 +238,7 @@ class Agent:
             eviction_limit_mib=eviction_limit_mib(settings),
             capacity=_capacity(response),
             locale=response.locale,
-            host_names=response.host_names,
+            host_names=response.host_names or self._view.host_names,
         )
         if own := self._view.instance(self._config.name):
             self._follow_spec(own)

@@ -29,7 +29,7 @@ class ClusterView:
     locale: str = ""
     """The locale of a new volume's databases; empty for the engine's default."""
     host_names: Sequence[str] = ()
-    """The cluster's AWS-style names, which IAM tokens may be signed for."""
+    """The cluster's AWS-style names and endpoint addresses, which IAM tokens may be signed for."""
     eviction_limit_mib: int = 0
     """The limit on the WAL that is kept for a lagging storage node, in MiB; 0 for the default."""
     received_at: float = field(default_factory=time.monotonic)

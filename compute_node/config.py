@@ -84,7 +84,7 @@ class ComputeConfig:
     instance_domain: str = ""
     """The DNS domain in which each instance's endpoint is NAME.DOMAIN; empty if there is none."""
     known_as: tuple[str, ...] = ()
-    """The HOST:PORT values that an IAM token may be signed for; empty: any."""
+    """The HOST:PORT values that an IAM token may be signed for, besides the cluster's endpoints."""
 
     @property
     def address(self) -> str:

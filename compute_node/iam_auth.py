@@ -46,7 +46,7 @@ def checker(
 
     Tokens of root keys are checked here, so they work while the AWS service is down. Those of keys
     that IAM or STS may have issued go to `ask_service`. `host_names` returns the cluster's present
-    host names, which are accepted besides `--known-as`.
+    host names and endpoint addresses, which are accepted besides `--known-as`.
     """
     keys = AccessKeys(config.access_keys) if config.access_keys else None
 
@@ -60,7 +60,7 @@ def checker(
                 await asyncio.to_thread(importlib.import_module, _TOKEN_MODULE)
             from boreal.security import iam_token
 
-            addresses = (*config.known_as, *host_names()) if config.known_as else ()
+            addresses = (*config.known_as, *host_names())
             iam_token.check(token, role, addresses, keys.secret_of, datetime.now(UTC))
         else:
             raise InvalidToken("this instance was started without --access-keys")

@@ -13,6 +13,7 @@ from boreal.client.blue_green import replicating_id
 from boreal.client.upgrades import is_major
 from boreal.engines import POSTGRES, lookup
 from boreal.errors import BadUsage
+from boreal.model.endpoint_addresses import endpoint_addresses
 from boreal.model.host_names import HostNames
 from boreal.model.identifiers import aurora_version_of, identifier_of, with_identifiers
 from boreal.model.password_salt import salt_of
@@ -178,7 +179,9 @@ class ControlService(control_pb2_grpc.ControlServicer):
         answer.identity.password_salt = salt_of(entry.spec)
         answer.locale, answer.like_aurora = entry.spec.locale, entry.spec.like_aurora
         answer.aurora_version = aurora_version_of(entry.spec)
-        answer.host_names.extend(HostNames(self._regions.links.region).of_cluster(entry.spec))
+        if entry.placement is not None:
+            answer.host_names.extend(HostNames(self._regions.links.region).of_cluster(entry.spec))
+            answer.host_names.extend(endpoint_addresses(entry.spec, entry.placement))
         if in_image:
             answer.build = assigned_build(entry, request)
         if is_serverless(entry.spec, request.status.instance):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 from datetime import UTC, datetime
 from functools import partial
 from typing import Final, NoReturn
@@ -16,7 +16,7 @@ from aws_api.iam.principals import Principal
 from aws_api.rds.context import RdsContext
 from aws_api.rds.resources import Cluster, Instance
 from boreal.errors import InvalidToken
-from boreal.names import HOST
+from boreal.model.endpoint_addresses import endpoint_addresses
 from boreal.rpc.generated.logins_pb2 import LoginAttempt, LoginDecision, StreamLoginsRequest
 from boreal.rpc.generated.logins_pb2_grpc import LoginsStub
 from boreal.security import iam_token
@@ -57,7 +57,7 @@ def _cluster(context: RdsContext, instance: Instance, attempt: LoginAttempt) -> 
 
 def check(context: RdsContext, cluster: Cluster, attempt: LoginAttempt) -> None:
     """Raise InvalidToken, with the reason, unless the login is allowed."""
-    addresses = {*attempt.addresses, *_addresses(cluster)}
+    addresses = {*attempt.addresses, *endpoint_addresses(cluster.spec, cluster.state.placement)}
     if principal := signer_of(context, attempt.token, attempt.role, addresses):
         require_enabled(cluster)
         authorize(context, principal, cluster.resource_id, attempt.role)
@@ -100,17 +100,3 @@ def authorize(context: RdsContext, principal: Principal, resource_id: str, role:
     user = names.arn(context.region, "dbuser", f"{resource_id}/{role}", "rds-db")
     if refusal := principal.refusal("rds-db:connect", user):
         raise InvalidToken(refusal)
-
-
-def _addresses(cluster: Cluster) -> Iterable[str]:
-    """Every HOST:PORT of the cluster's endpoints, as the RDS API reports them."""
-    placement = cluster.state.placement
-    hosts = {
-        *(placement.writer_host, placement.reader_host, placement.global_host),
-        *(each.spec.host for each in cluster.endpoints),
-        *(each.host for each in placement.instances.values()),
-    }
-    if HOST in hosts:
-        hosts.add("localhost")
-    ports = (placement.port, placement.reader_port)
-    return (f"{host}:{port}" for host in hosts for port in ports if host and port)

@@ -40,7 +40,7 @@ def check(
 ) -> None:
     """Raise InvalidToken, with the reason, unless `token` lets `role` log in.
 
-    `addresses` are the database's HOST:PORT names; if there are none, any address is accepted. One
+    `addresses` are the database's HOST:PORT names, and the token must have one of them. One
     without a port is a name of `boreal.model.host_names`, which a token may have with any port,
     because `boreal exec` chooses its own, and with any account ID.
     `secret_of` returns an access key's secret, or None. `now` has a time zone.
@@ -63,7 +63,7 @@ def check(
     if parameters["DBUser"] != role:
         raise InvalidToken(f"it is for the role {parameters['DBUser']!r}")
     named = {address.lower(), with_own_account_id(address.rpartition(":")[0])}
-    if addresses and named.isdisjoint(each.lower() for each in addresses):
+    if named.isdisjoint(each.lower() for each in addresses):
         raise InvalidToken(f"it is for {address}, by which this cluster is not known")
 
 

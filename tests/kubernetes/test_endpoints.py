@@ -3,6 +3,7 @@
 Method: as in test_runtime.py, which checks those of a further cluster.
 """
 
+import psycopg
 import pytest
 
 from tests.deploy.reported_endpoints import CREATE_USER, DROP_USER
@@ -15,6 +16,22 @@ def test_each_reported_endpoint_leads_to_its_instance(k8s):
     k8s.reported_endpoints("main").check("db-1")
     k8s.query("boreal-writer", DROP_USER)
     until(lambda: "boreal-custom-1" not in k8s.api.objects(f"{CORE}/services"))
+
+
+def test_a_root_keys_token_opens_only_the_cluster_that_it_names(k8s):
+    rds = k8s.account().client("rds")
+
+    def log_in(host, port=5432):
+        token = rds.generate_db_auth_token(host, port, "jane")
+        return k8s.query("boreal-writer", "select user::text", user="jane", password=token)
+
+    k8s.query("boreal-writer", "create role jane login; grant rds_iam to jane")
+    for host in ("boreal-writer.boreal.svc", "main.cluster-boreal.us-west-2.rds.amazonaws.com"):
+        assert log_in(host) == [("jane",)]
+    for address in (("shop-writer.boreal.svc", 5432), ("boreal-writer.boreal.svc", 5433)):
+        with pytest.raises(psycopg.OperationalError, match="authentication failed"):
+            log_in(*address)
+    k8s.query("boreal-writer", "drop role jane")
 
 
 def test_awss_drivers_are_told_the_instances_services(k8s):

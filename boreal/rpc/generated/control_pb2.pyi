@@ -908,7 +908,9 @@ class ComputeHeartbeatResponse(_message.Message):
 
     @_builtins.property
     def host_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """the cluster's (boreal.model.host_names), which IAM tokens may name"""
+        """What IAM tokens may name: the cluster's AWS-style names, and its endpoints as HOST:PORT.
+        Empty until the runtime has reported the endpoints; the agent then keeps those that it has.
+        """
 
     def __init__(
         self,

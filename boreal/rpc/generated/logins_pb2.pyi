@@ -52,7 +52,7 @@ class LoginAttempt(_message.Message):
     token: _builtins.str
     @_builtins.property
     def addresses(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The agent's --known-as, as HOST:PORT, and the cluster's host names, which have no port."""
+        """The agent's --known-as, as HOST:PORT, and ComputeHeartbeatResponse.host_names."""
 
     def __init__(
         self,

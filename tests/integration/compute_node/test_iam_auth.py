@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator, Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import psycopg
@@ -85,6 +86,20 @@ async def test_a_good_token_is_told_from_others(place: Path) -> None:
     assert b"it is for the role 'jane'" in await answer(place, b"john\0" + token + b"\0")
     assert b"no token" in await answer(place, role + b"\0\0")
     assert b"UTF-8" in await answer(place, b"\xff\0" + token + b"\0")
+
+
+async def test_without_known_as_only_the_clusters_endpoints_hold(
+    tmp_path: Path, keys: Path
+) -> None:
+    config = replace(config_of(tmp_path, keys=keys), known_as=())
+    endpoints: list[str] = []
+    check = checker(config, LoginService(config).check, lambda: endpoints)
+    for other in ([], ["shop-writer.boreal.svc:5432"]):
+        endpoints += other
+        with pytest.raises(InvalidToken, match="is not known"):
+            await check(made(), ROLE)
+    endpoints.append(ADDRESS)
+    await check(made(), ROLE)
 
 
 async def test_malformed_requests_are_refused(place: Path) -> None:

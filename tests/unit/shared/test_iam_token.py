@@ -81,8 +81,9 @@ def test_a_token_lets_its_role_in(token: str) -> None:
     look(token, addresses=("elsewhere:1", ADDRESS.upper()))
 
 
-def test_where_no_address_is_known_none_is_compared(token: str) -> None:
-    look(token, addresses=())
+def test_where_no_address_is_known_none_is_accepted(token: str) -> None:
+    with pytest.raises(InvalidToken, match="is not known"):
+        look(token, addresses=())
 
 
 @pytest.mark.parametrize("role", ["Jane Doe", "jane+doe@example.com", "jäne", "a=b&c/d%41"])

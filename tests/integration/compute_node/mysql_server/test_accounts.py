@@ -17,7 +17,7 @@ from compute_node.engines.mysql.server import rds_objects
 from compute_node.iam_auth import TokenServer, checker
 from compute_node.login_service import LoginService
 from tests.support.prepared_mysql import run
-from tests.unit.shared.test_iam_token import made
+from tests.unit.shared.test_iam_token import ADDRESS, made
 
 DENIED = {1044, 1142, 1227, 1370, 1290, 1238, 1465, 3630}
 
@@ -281,7 +281,7 @@ async def test_an_iam_user_needs_a_valid_token_and_tls(server, master):
     token, config = made(role="jane"), server.config
     assert "Access denied" in await login(token)  # the agent does not answer yet
     logins = await TokenServer.start(
-        checker(config, LoginService(config).check),
+        checker(config, LoginService(config).check, lambda: [ADDRESS]),
         socket=config.login_socket,
         account=server.binaries.account,
     )
