@@ -25,7 +25,7 @@ from boreal.rpc.local_calls import serve_locally
 from control_plane.catalog.capacity import is_serverless
 from control_plane.catalog.exclusions import Operation
 from control_plane.catalog.service import CatalogService
-from control_plane.catalog.upgrades.agents import assigned_build, check_major
+from control_plane.catalog.upgrades.agents import assigned_build, check_build
 from control_plane.catalog.upgrades.driver import take_conversion
 from control_plane.cluster.replica import check_promoted
 from control_plane.cluster_service import ClusterService
@@ -162,7 +162,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
                 f"instance runs {engine[:80]}; start it with --engine {entry.spec.engine}"
             )
         in_image = self._catalog_service.builds.in_image
-        check_major(entry, request, in_image=in_image)
+        check_build(entry, request, in_image=in_image)
         if entry.service.withheld.update(request.status, entry.spec, time.monotonic()):
             entry.service.changed.notify()
         for each in entry.spec.instances:
@@ -173,7 +173,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         answer = await entry.service.ComputeHeartbeat(request)
         _add_identifiers(answer.instances, entry.spec)
         await self._copies.check_orders(entry, request.status.volume.volume_id)
-        check_major(entry, request, in_image=in_image)  # an upgrade may have ended the long poll
+        check_build(entry, request, in_image=in_image)  # an upgrade may have ended the long poll
         answer.identity.blue_green = replicating_id(entry.spec)
         answer.identity.fleet = answer.identity.fleet or self._catalog.get(FIRST).spec.uid
         answer.identity.password_salt = salt_of(entry.spec)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from boreal.engines import majors
-from boreal.engines.versions import version_of
+from boreal.engines.versions import POSTGIS, release_of, version_of
 from boreal.errors import BadUsage, NotNow
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, EngineBuild, InstanceSpec, Placement
 from boreal.rpc.generated.control_pb2 import ComputeHeartbeatRequest
@@ -19,7 +19,7 @@ from control_plane.runtime.builds import has_major_of
 def assigned_build(entry: Entry, request: ComputeHeartbeatRequest) -> str:
     """Return the engine build that the response to a heartbeat tells the agent to run."""
     name = request.status.instance
-    instance = next((each for each in entry.spec.instances if each.name == name), InstanceSpec())
+    instance = _instance(entry.spec, name)
     placed = (entry.placement or Placement()).instances.get(name)
     is_replaced = placed and placed.restarts != instance.restarts and request.HasField("known")
     if is_replaced and _runs_major(entry.spec, request):
@@ -27,9 +27,27 @@ def assigned_build(entry: Entry, request: ComputeHeartbeatRequest) -> str:
     return instance.build or entry.spec.build.source
 
 
-def check_major(entry: Entry, request: ComputeHeartbeatRequest, *, in_image: bool) -> None:
-    """Raise BadUsage for an agent that neither runs the cluster's major nor can switch to it."""
+def _instance(spec: ClusterSpec, name: str) -> InstanceSpec:
+    return next((each for each in spec.instances if each.name == name), InstanceSpec())
+
+
+def check_build(entry: Entry, request: ComputeHeartbeatRequest, *, in_image: bool) -> None:
+    """Raise BadUsage for an agent that cannot run its build or a newer minor version of it.
+
+    An agent whose container image lacks the build runs the bundled one, which has no PostGIS.
+    An agent whose options chose a server lists no builds, and needs only the right major.
+    """
     spec, version = entry.spec, request.status.engine.version
+    build = _instance(spec, request.status.instance).build or spec.build.source
+    is_missing = in_image and spec.build.version and request.builds and build not in request.builds
+    if is_missing and (
+        build.endswith(POSTGIS) or release_of(request.builds[0]) < release_of(build)
+    ):
+        raise BadUsage(
+            f"the cluster {spec.name} runs {build}, which this instance's container image lacks. "
+            f"Deploy one from `make image ENGINE_VERSIONS={build}`, or start the instance with "
+            f"--{spec.engine} {build}. `boreal upgrade` then changes the version"
+        )
     if _runs_major(spec, request):
         return
     started_here = (each.name for each in spec.instances if not each.external)
