@@ -16,6 +16,7 @@ from warehouse.query import (
     char_columns,
     constants,
     datetime_input,
+    integer_input,
     operators,
     parameters,
     patterns,
@@ -59,6 +60,8 @@ _TIME_ARGUMENTS: Final = {
 _NO_LENGTH: Final = "the padding of a CHAR of no single length is unknown; cast it to VARCHAR"
 _NULLIF: Final = f"CASE WHEN {TRIMMED} = {TRIMMED.format('{1}')} THEN NULL ELSE {{0}} END"
 """SQL for NULLIF of strings, which ignores trailing blanks and returns them."""
+_ROUNDS_QUOTIENT: Final = "rounds_quotient"
+"""The `meta` key of a cast whose operand is the text of an exact quotient, and not the user's."""
 _DOUBLE: Final = "CAST({0} AS DOUBLE)"
 _DIGITS: Final = "printf('%.15g', CAST({0} AS DOUBLE))"
 """SQL that prints a double's 15 reliable digits, so that 0.3 / 0.1 is 3 and not just below."""
@@ -157,6 +160,7 @@ class _Coercion:
         is_repeatable = "random" not in map(operation, division.walk())
         if is_exact and is_repeatable and EXACT.issuperset(map(self._family, operands)):
             node.this.meta[TYPE] = SqlType(Family.TEXT)
+            node.meta[_ROUNDS_QUOTIENT] = True
             _replace(node.this, partial(quotients.exact, _scale(node.to)), operands)
 
     def null_array(self, node: exp.Expr) -> None:
@@ -298,6 +302,10 @@ class _Coercion:
         elif family in EXACT and text and (name := parameters.number_type(text.strip())):
             _convert(node, f"CAST({{0}} AS {name})".format)
 
+    def _read_integer(self, node: exp.Expr) -> None:
+        if self._family(node) in STRINGS and not integer_input.is_plain(self._constant(node) or ""):
+            _convert(node, integer_input.checked)
+
     def _assign(self, value: exp.Expr, column: SqlType) -> None:
         """Convert a value that is assigned to a column to the column's type.
 
@@ -307,6 +315,8 @@ class _Coercion:
         is_default = isinstance(value, exp.Var | exp.Column) and fold(value.name) == "default"
         if family in FLOATS:
             constants.convert([value], Family.DOUBLE)
+        elif family is Family.INTEGER:
+            self._read_integer(value)
         elif family in TEMPORAL and not datetime_input.is_plain(text, family.name):
             self._read(value, family)
         elif (
@@ -390,6 +400,8 @@ class _Coercion:
             self._read_time(node.this, target, "TRY_CAST" if node.key == "trycast" else "CAST")
         elif node.to.this is exp.DType.ARRAY and node.to.expressions:
             self._cast_elements(node.this, family_named(node.to.expressions[0].this.name))
+        elif target is Family.INTEGER and source in STRINGS and _ROUNDS_QUOTIENT not in node.meta:
+            self._read_integer(node.this)
         elif target is Family.CHAR:
             _convert(node, partial(as_char, self._types.type_of(node).length))
         elif target is Family.DECIMAL and source in FLOATS:  # as in float8_numeric, numeric.c
@@ -499,10 +511,11 @@ class _Coercion:
         is_query = isinstance(node.expression, exp.Query)
         for row in rows_of(node.expression):
             for column, value in zip(columns, row, strict=False):
-                if not is_query or not _is_limited(column):
+                if not is_query or not (_is_limited(column) or column.family is Family.INTEGER):
                     self._assign(value, column)
-        if is_query and any(map(_is_limited, columns)):
-            _convert(node.expression, partial(_store_columns, columns))
+        given = self._types.outputs(node.expression)
+        if is_query and (stored := _stored_columns(columns, [each.type for each in given])):
+            _convert(node.expression, partial(_store_columns, len(columns), stored))
 
     def _target(self, node: exp.Expr) -> dict[str, SqlType]:
         """The columns of the table that the node's statement writes to."""
@@ -536,10 +549,21 @@ def _check_buckets(window: exp.Window) -> None:
     _replace(window, _CHECKED_BUCKETS.format, [window, values])
 
 
-def _store_columns(columns: Sequence[SqlType], query: str) -> str:
-    names = {f"c{place}": kind for place, kind in enumerate(columns)}
-    stored = (f"{char_columns.stored(y, x)} AS {x}" for x, y in names.items() if _is_limited(y))
-    return f"SELECT * REPLACE ({', '.join(stored)}) FROM ({query}) q({', '.join(names)})"  # noqa: S608
+def _stored_columns(columns: Sequence[SqlType], given: Sequence[SqlType]) -> list[str]:
+    """Return the select items that check the values `c0`, `c1`, ... which a query inserts."""
+    texts = {at for at, x in enumerate(given) if x.family in STRINGS and len(given) == len(columns)}
+    stored = []
+    for place, column in enumerate(columns):
+        if _is_limited(column):
+            stored.append(f"{char_columns.stored(column, f'c{place}')} AS c{place}")
+        elif column.family is Family.INTEGER and place in texts:
+            stored.append(f"{integer_input.checked(f'c{place}')} AS c{place}")
+    return stored
+
+
+def _store_columns(count: int, stored: Sequence[str], query: str) -> str:
+    names = ", ".join(f"c{place}" for place in range(count))
+    return f"SELECT * REPLACE ({', '.join(stored)}) FROM ({query}) q({names})"  # noqa: S608
 
 
 def _is_limited(column: SqlType) -> bool:

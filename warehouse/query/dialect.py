@@ -18,6 +18,7 @@ from sqlglot.generators.duckdb import DuckDBGenerator
 from warehouse.query import constants, datetime_input, datetimes, functions, operators
 from warehouse.query.errors import StatementError
 from warehouse.query.parser import WORD
+from warehouse.query.sql_types import Family, family_named
 
 _MAX_SQL_CHARACTERS: Final = 4 << 20
 """The size limit of the generated SQL.
@@ -184,7 +185,9 @@ def _data_type(generator: DuckDBGenerator, node: exp.DataType) -> str:
 
 
 def _cast(generator: DuckDBGenerator, node: exp.Cast) -> str:
-    """Generate a cast. One to a string type with a length truncates the value."""
+    """Generate a cast. One to a string type with a length truncates the value: a VARCHAR to the
+    whole characters that fit in so many bytes.
+    """
     keyword = "TRY_CAST" if isinstance(node, exp.TryCast) else "CAST"
     sql = f"{keyword}({generator.sql(node.this)} AS {generator.sql(node.to)})"
     if node.to.this is exp.DType.DECIMAL:
@@ -197,6 +200,9 @@ def _cast(generator: DuckDBGenerator, node: exp.Cast) -> str:
     default = "1" if node.to.this in _FIXED_LENGTH_TYPES else ""
     length = node.to.expressions[0].name if node.to.expressions else default
     is_limited = node.to.this in _CHARACTER_TYPES and length.isdecimal()
+    if is_limited and family_named(node.to.this.name) is Family.TEXT:
+        sql = f"decode(array_slice(encode({sql}), 1, {length}), 'ignore')"
+    # A view's types are inferred from this SQL, in which `left` stands for a string.
     return f"left({sql}, {length})" if is_limited else sql
 
 

@@ -1,4 +1,4 @@
-"""Runs the statements of one request in one transaction."""
+"""Runs the statements of one request in one transaction, which a TRUNCATE commits early."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ _FAILING: Final = re.compile(r"Could not convert string ['\"]<<(.*?)>>['\"] to I
 
 
 class Cancelled(Exception):
-    """The client cancelled the statements, and nothing was committed."""
+    """The client cancelled the statements, and nothing after the last TRUNCATE was committed."""
 
 
 class Execution:
@@ -147,19 +147,31 @@ class Execution:
             self._watchdog.watching() as self._violation,
             closing(namespace.statement_cursor()) as cursor,  # closing it rolls back
         ):
-            begin(cursor, next(iter(written), None))
+            writable = next(iter(written), None)
+            begin(cursor, writable)
             self._cursor = cursor
             try:
                 for index, statement in enumerate(statements):
                     if index:
                         self._emit(pb.ExecuteEvent(started=index))
                     rows = self._run_statement(cursor, statement, namespace, scope)
+                    if statement.commits and statement is not statements[-1]:
+                        self._commit_and_begin(cursor, namespace, writable)
                     self._emit(pb.ExecuteEvent(finished=rows))
             finally:
                 self._cursor = None
             self._check_stop()
             if written:
                 _commit(cursor, namespace)
+
+    def _commit_and_begin(
+        self, cursor: DuckDBPyConnection, namespace: Namespace, writable: Database | None
+    ) -> None:
+        self._cursor = None
+        self._check_stop()
+        _commit(cursor, namespace)
+        begin(cursor, writable)
+        self._cursor = cursor
 
     def _translate(self, index: int, scope: Scope) -> Translated:
         self._check_stop()

@@ -70,6 +70,11 @@ class Translated:
         """Whether the statement is a DROP or a TRUNCATE, which only frees space."""
         return isinstance(self.tree, exp.Drop | exp.TruncateTable)
 
+    @property
+    def commits(self) -> bool:
+        """Whether the statement commits its transaction, as TRUNCATE does on Redshift."""
+        return isinstance(self.tree, exp.TruncateTable)
+
     def to_sql(self, fields_of: FieldsOf, values: Mapping[str, str]) -> tuple[str, Sequence[Field]]:
         """Generate DuckDB's SQL, and return it with the columns that the statement returns or
         defines.

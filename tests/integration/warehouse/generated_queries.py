@@ -130,7 +130,7 @@ _RULES = {
         ltrim({string}, {text}); rtrim({string}); btrim({string}, {text}); lpad({string}, {int});
         rpad({string}, {int}, 'xy'); repeat({string}, {int}); replace({string}, {text}, {text});
         translate({string}, {text}, {text}); split_part({string}, {text}, k); md5({string});
-        chr(70 + k); {string}::varchar(2); {char}::text; {big}::text; n::text; {moment}::text;
+        chr(70 + k); md5({string})::varchar(2); {char}::text; {big}::text; n::text; {moment}::text;
         {time}::text; {bool}::text; coalesce({text}, {text}); nullif({text}, {text});
         greatest({text}, {text}); to_char({moment}, {format}); date '2024-1-2'::text;
         regexp_replace({string}, {regex}, 'x'<<¦, 'g'>>); coalesce({char}, 'a ')::text;

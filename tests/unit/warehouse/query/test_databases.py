@@ -45,6 +45,17 @@ async def test_dev_is_writable(warehouse):
     assert len(plan) > 1
 
 
+async def test_truncate_commits_its_transaction(warehouse):
+    await warehouse.run("create table t as select 1 as a", "create table log (a int)")
+    batch = "insert into log values (1)", "truncate t", "insert into t values (2)", "select 1 / 0"
+    with pytest.raises(StatementError, match="Division by zero"):
+        await warehouse.run(*batch)
+    assert await warehouse.rows("select * from t") == []
+    assert await warehouse.rows("select * from log") == [("1",)]
+    temporary = "create temp table u as select 1 a", "truncate u", "insert into u values (3)"
+    assert await warehouse.rows(*temporary, "select * from u") == [("3",)]
+
+
 async def test_a_batch_is_one_transaction(warehouse):
     with pytest.raises(StatementError, match="Division by zero"):
         await warehouse.run("create table t as select 1 as a", "select a / 0 from t")

@@ -121,3 +121,47 @@ async def test_a_value_that_fits_is_stored_without_its_excess_blanks(shared):
     query = "select v, c, len(m), n from u"
     expected = "é ,a ,-,12;-,-,-,12;123,ab,-,12;é ,-,65535,12"
     assert await answer(shared, SIZED, *inserts, query, c="ab ") == expected
+
+
+@pytest.mark.parametrize(
+    ("size", "expected"), [(1, "a"), (2, "a"), (3, "aé"), (6, "aé"), (7, "aé😀"), (9, "aé😀a")]
+)
+async def test_a_cast_keeps_the_characters_that_fit_in_its_bytes(shared, size, expected):
+    cut = f"('aé😀' || t.s)::varchar({size})"
+    query = f"select {cut} c from t where id = 2 group by {cut}"
+    assert await answer(shared, query) == expected
+    view = f"create temp view w as {query}"
+    assert await answer(shared, view, f"select c from w where c = '{expected} '") == expected
+
+
+NUMBERS = "create temp table n (i int, s varchar(9))", "insert into n values (0, :text)"
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "select s::int from n",
+        "select cast(:text as bigint)",
+        "select s::char(9)::smallint from n",
+        "create temp view w as select s::int from n; select * from w",
+        "insert into n (i) values (:text); select max(i) from n",
+        "insert into n (i) select s from n group by s; select max(i) from n",
+        "insert into n (i) select * from (select s from n); select max(i) from n",
+        "update n set i = s; select i from n",
+        "merge into n using t on id = 1 when matched then update set i = n.s; select i from n",
+        (
+            "merge into n using t on false when not matched then insert (i) values (:text);"
+            "select max(i) from n"
+        ),
+    ],
+)
+async def test_only_digits_become_an_integer(shared, script):
+    assert await answer(shared, *NUMBERS, *script.split(";"), text=" +12 ") == "12"
+    for text in ("1.5", "1.0", "1e2", "0x1F", "1_000"):
+        with pytest.raises(StatementError, match=f"{text} .an integer has only digits"):
+            await answer(shared, *NUMBERS, *script.split(";"), text=text)
+
+
+async def test_a_fraction_in_text_is_rounded_only_as_a_decimal(shared):
+    query = "select try_cast(s as int), s::decimal(3, 1)::int, (3 / 2.0)::int from n"
+    assert await answer(shared, *NUMBERS, query, text="1.5") == "-,2,2"
