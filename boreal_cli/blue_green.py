@@ -166,7 +166,7 @@ async def _next_step(
             return await catalog.wait(
                 entry.spec,
                 lambda x: x.spec.blue_green != before,
-                before.step,
+                f"the deployment ({before.step})",
                 progress=report_comparison,
             )
         except UnknownOutcome:

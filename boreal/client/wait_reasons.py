@@ -110,5 +110,6 @@ class ClusterReasons:
         if failing := failed or sorted(state.start_failures, key=lambda x: (x not in needed, x)):
             error = state.start_failures[failing[0]].error
             return Reason(f"{failing[0]} cannot start: {error}", is_final=bool(failed))
-        errors = (state.error, state.restore.error, state.quorum_problem, state.backup.error)
-        return Reason(next(filter(None, errors), ""))
+        green = state.blue_green.problem if state.blue_green.replication_fails else ""
+        error = state.error or state.restore.error or state.quorum_problem or green
+        return Reason(error or state.backup.error)
