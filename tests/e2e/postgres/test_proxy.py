@@ -21,6 +21,7 @@ from botocore.exceptions import ClientError
 from psycopg import errors
 
 from boreal.local.ports import free_ports, is_free
+from boreal.local.processes import LocalProcesses
 from tests.e2e.postgres import raw_client as raw
 from tests.e2e.postgres.raw_client import RawClient
 from tests.support import npm
@@ -290,6 +291,27 @@ def test_copy_in_the_extended_protocol(proxy):
         steps = (raw.parse(b"a", b"nonsense"), raw.parse(b"a", b"select 1"), raw.bind(b"a"))
         client.socket.sendall(b"".join(each + raw.SYNC for each in steps))
         assert "".join(kind for kind, _ in client.responses(3)) == "EZ1Z2Z"
+
+
+def test_a_cancelled_commit_waits_for_the_quorum(cluster, proxy):
+    processes, nodes = LocalProcesses(cluster.directory), ("sn-4", "sn-5", "sn-6")
+    waiting = "select from pg_stat_activity where wait_event = 'SyncRep' and query ~ '^insert'"
+    with ThreadPoolExecutor(1) as threads, connect(proxy) as client, cluster.connect() as other:
+        assert one(client, "select count(*) from items") == 0
+        try:
+            for node in nodes:
+                processes.pause(node)
+            commit = threads.submit(client.execute, "insert into items values (1)")
+            until(lambda: other.execute(waiting).rowcount, "the commit to wait")
+            client.cancel_safe()
+            with pytest.raises(TimeoutError):
+                commit.result(timeout=0.5)
+            assert other.execute(waiting).rowcount
+            assert one(other, "select count(*) from items") == 0
+        finally:
+            for node in nodes:
+                processes.resume(node)
+        assert commit.result(TIMEOUT_S).rowcount == one(other, "select count(*) from items") == 1
 
 
 def test_a_cancel_request_stops_a_statement_or_its_wait(cluster, proxy, one_connection):

@@ -18,6 +18,7 @@ import pytest
 from boreal.types import Lsn, Timeline
 from compute_node.engines.postgres import extension
 from compute_node.engines.postgres.server.replication_client import WalStream
+from tests.support.aws_api.data_client import data_client
 from tests.support.compute_node.identify_system import identify_system
 from tests.support.stock_postgres import StockPostgres, stock_postgres
 from tests.support.waiting import TIMEOUT_S, until_async
@@ -140,6 +141,16 @@ async def test_an_interrupted_commit_waits_for_the_quorum(server, kind, function
         else:
             with pytest.raises(psycopg.OperationalError):
                 session.execute("select")
+
+
+async def test_a_commit_that_the_data_api_cancels_at_its_timeout_waits_too(server):
+    async with data_client(server, statement_s=1) as client:
+        code, _ = await client.refusal(_INSERT)
+    assert code == "StatementTimeoutException"
+    assert value(server, "select count(*) from t") == 0
+    assert value(server, "select count(*) from pg_stat_activity where wait_event = 'SyncRep'") == 1
+    async with quorum(server):
+        await until_async(lambda: value(server, "select count(*) from t") == 1)
 
 
 async def test_a_cancel_ends_a_procedure_after_its_commit(server):
