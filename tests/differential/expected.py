@@ -81,9 +81,6 @@ LIKE_AURORA = Refusal(
     Remedy.ENABLE_LOGICAL_REPLICATION,
 )
 
-WITHOUT_UNLOGGED_ROWS = frozenset({"stock-import", "rds-migration"})
-"""These copy a stock server's WAL, which lacks those rows."""
-
 
 def find_refusal(operation, message, *, migrated, like_aurora=False):
     """The expected refusal with this message. `migrated`: the schema or accounts have changed."""

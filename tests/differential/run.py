@@ -13,7 +13,7 @@ from tests.differential import comparison, oracle
 from tests.differential.background import BackgroundWriter, Keeps
 from tests.differential.cluster import VERSION_3, Cluster
 from tests.differential.disturbances import disturbed
-from tests.differential.expected import WITHOUT_UNLOGGED_ROWS, Remedy, find_refusal
+from tests.differential.expected import Remedy, find_refusal
 from tests.differential.fleets import DEPLOYMENTS, FAILURES, local_fleet
 from tests.differential.proxy import Proxy
 from tests.differential.scripts import GUEST, PASSWORD, Kind
@@ -327,10 +327,8 @@ class Run(ExitStack):
         self._compare_server("the reader", reader, expected)
 
     def _compare_unlogged_table(self):
-        """Only a writer can read it. A physical import cannot copy its rows, and says so."""
+        """Only a writer can read it."""
         found = {"staging": self.writer.rows("table staging")}
-        if self.step.operation in WITHOUT_UNLOGGED_ROWS and not found["staging"]:
-            self.on_both("reset-unlogged")
         expected = {"staging": self.oracle.rows("table staging")}
         comparison.assert_same_contents("the writer", expected, found)
 

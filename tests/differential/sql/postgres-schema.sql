@@ -172,9 +172,6 @@ truncate staging
 -- [log-unlogged]
 alter table staging set logged
 
--- [reset-unlogged]
-truncate staging restart identity
-
 -- [drop-large-objects]
 select count(lo_unlink(oid)) from pg_largeobject_metadata
 
