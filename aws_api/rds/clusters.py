@@ -44,7 +44,9 @@ from aws_api.rds.resources import AVAILABLE, DELETING, RESTORE_FAILED, STOPPED, 
 from aws_api.rds.validation import MINIMUM
 from aws_api.wire.errors import AwsError
 from boreal.client.blue_green import is_deployed
+from boreal.engines import MYSQL
 from boreal.errors import BorealError
+from boreal.migration.record import record_of
 from boreal.model.identifiers import aurora_version_of
 from boreal.names import FIRST, MASTER_USER
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
@@ -339,6 +341,13 @@ def _check_deletable(context: RdsContext, cluster: Cluster, parameters: Paramete
             "InvalidDBClusterStateFault",
             f"{cluster.name} is the source of the zero-ETL integration {each.name}. Delete that "
             f"first: aws rds delete-integration --integration-identifier {key}",
+        )
+    # Only `boreal` has the source's password. An import of MySQL leaves nothing there.
+    if cluster.spec.engine != MYSQL and (record := record_of(cluster.spec)) and record.live:
+        raise AwsError(
+            "InvalidDBClusterStateFault",
+            f"{cluster.name} has an unfinished import, whose replication slot would stay on "
+            f"{record.source}. Delete both with: boreal import {cluster.spec.name} --abort",
         )
     if cluster.spec.deletion_protection:
         raise AwsError(

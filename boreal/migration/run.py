@@ -12,6 +12,8 @@ from urllib.parse import quote
 from boreal.client.capacity import set_range
 from boreal.engines import POSTGRES, locales, majors
 from boreal.errors import BadUsage, BorealError, Failed
+from boreal.local import stored_catalog
+from boreal.local.cluster import ClusterConfig
 from boreal.migration.destination import Destination
 from boreal.migration.kinds import open_source
 from boreal.migration.record import Record, Stage, record_of
@@ -110,7 +112,7 @@ def _attempt(
             if found and found.token == record.token:
                 abort(destination, given, reporter)
             elif job and isinstance(source, LiveSource):  # another command has dropped the cluster
-                source.abort(job)
+                source.abort(record.token)
         except BorealError as error:
             return f"it could not be undone: {error.message}"
         return "nothing is left of it"
@@ -217,7 +219,7 @@ def abort(destination: Destination, given: str, reporter: Reporter) -> None:
     if record.live:
         source = _live_source(destination, record, given)
         try:
-            source.abort(destination.job(reporter))
+            source.abort(record.token)
         except BorealError as error:
             raise BadUsage(
                 f"{error.message}\nRepeat `boreal import {destination.name} --abort` when the "
@@ -234,14 +236,30 @@ def release_source(destination: Destination, reporter: Reporter) -> None:
     """
     check_name(destination.name)
     entry = destination.entry()
-    record = record_of(entry.spec) if entry else None
-    if entry is None or record is None or not record.live:
+    if entry and not (entry.spec.deletion_protection or entry.spec.integrations):  # else refused
+        _release(destination, entry.spec, reporter)
+
+
+def release_sources(config: ClusterConfig, reporter: Reporter) -> None:
+    """Clean up the sources of the unfinished imports in a stopped cluster's directory.
+
+    The first cluster's directory has the whole fleet.
+    """
+    for spec in stored_catalog.specs(config.fleet):
+        if not spec.snapshot and (config.is_first or spec.name == config.name):
+            try:
+                _release(Destination(place=config, name=spec.name), spec, reporter)
+            except BadUsage as error:  # or the fleet could never be deleted
+                reporter.notice(f"the source of {spec.name} was not cleaned up: {error.message}")
+
+
+def _release(destination: Destination, spec: ClusterSpec, reporter: Reporter) -> None:
+    record = record_of(spec)
+    if record is None or not record.live:
         return
-    if entry.spec.deletion_protection or entry.spec.integrations:  # the drop will be refused
-        return
-    source = _live_source(destination, record, "")
+    source = _source_of(destination, spec, record, "")
     try:
-        source.abort(destination.job(reporter))
+        source.abort(record.token)
     except BorealError as error:
         hint = source.cleanup_hint(record.token)
         reporter.notice(f"{record.source} was not cleaned up: {error.message}\n{hint}".strip())
@@ -269,10 +287,15 @@ def _was_backtracked(entry: CatalogEntry, record: Record) -> bool:
 
 
 def _live_source(destination: Destination, record: Record, given: str) -> LiveSource:
-    method = Method.PHYSICAL if destination.is_physical() else Method.LOGICAL
+    return _source_of(destination, destination.unfinished()[0].spec, record, given)
+
+
+def _source_of(
+    destination: Destination, spec: ClusterSpec, record: Record, given: str
+) -> LiveSource:
+    method = Method.PHYSICAL if spec.origin.physical_import else Method.LOGICAL
     given = given or destination.kept_source() or record.source
-    major = majors.numbered(destination.unfinished()[0].spec.major)
-    source = open_source(given, destination.place, method, major)
+    source = open_source(given, destination.place, method, majors.numbered(spec.major))
     if source.address != record.source or not isinstance(source, LiveSource):
         raise BadUsage(f"{destination.name} is imported from {record.source}; --from must match")
     return source

@@ -166,7 +166,7 @@ class LiveSource(Source, Protocol):
     def finish(self, job: Job, wait_s: float) -> None:
         """Cut over, waiting up to `wait_s` for writes to stop. Repeatable after any failure."""
 
-    def abort(self, job: Job) -> None:
+    def abort(self, token: str) -> None:
         """Remove all that the import has put on the source. Repeatable, at any stage.
 
         The new cluster may be unreachable. The caller drops it afterwards.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
@@ -145,12 +145,15 @@ def take_down(data_dir: Path, reporter: Reporter | None = None) -> bool:
     return True
 
 
-def delete(data_dir: Path, reporter: Reporter | None = None) -> list[str]:
+def delete(
+    data_dir: Path, reporter: Reporter | None = None, when_stopped: Callable[[], None] | None = None
+) -> list[str]:
     """Stop the cluster and delete it with its data; return the names of other files that were left
     there.
 
     Raises BadUsage if there is none, or if a cluster has deletion protection. The master key of
-    an archive that stays is kept. If interrupted, it can be repeated.
+    an archive that stays is kept. `when_stopped` is called before any file is deleted. If
+    interrupted, it can be repeated.
     """
     reporter = reporter or Silent()
     processes = LocalProcesses(data_dir, reporter.notice)
@@ -159,6 +162,8 @@ def delete(data_dir: Path, reporter: Reporter | None = None) -> list[str]:
         check_unprotected(config.fleet)
         _stop_all(data_dir, processes, reporter)
         check_unprotected(config.fleet)  # it may have been turned on until the fleet stopped
+        if when_stopped:
+            when_stopped()
         if config.is_first:
             preserve_for_archive(cluster.load(data_dir).fleet, reporter.notice)
         if config.fleet.links and config.is_first:

@@ -462,6 +462,7 @@ def delete(data_dir: Path, yes: bool) -> None:
     from boreal.local.deletion_protection import check_unprotected
     from boreal.local.fleet import MASTER_KEY
     from boreal.local.replicator import has_local_archive
+    from boreal.migration.run import release_sources
     from boreal.operations.lifecycle import delete as run
     from boreal_cli.summary import Terminal
 
@@ -479,7 +480,7 @@ def delete(data_dir: Path, yes: bool) -> None:
     if not yes and not agrees(f"Delete the cluster in {data_dir} with all its data?"):
         raise BadUsage("nothing was deleted; answer y, or say --yes in a script")
     terminal = Terminal()
-    left = run(data_dir, terminal)
+    left = run(data_dir, terminal, lambda: release_sources(config, terminal))
     terminal.phase(f"deleted {data_dir}", terminal.elapsed_s)
     keys = sorted(name for name in left if Path(name).stem == MASTER_KEY)
     if keys:

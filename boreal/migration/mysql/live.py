@@ -153,7 +153,7 @@ class LiveMysql:
             channel = Channel(target, Agent(self._place, job.name))
             cutover.Cutover(job, source, target, channel, self._schema).run(wait_s)
 
-    def abort(self, job: Job) -> None:
+    def abort(self, token: str) -> None:
         """Do nothing: nothing is left on the source, and the channel ends with the cluster."""
 
     def cleanup_hint(self, token: str) -> str:  # noqa: ARG002

@@ -243,10 +243,10 @@ class LivePostgres(OneShot):
             )
             cutover.run(check_schema, commit)
 
-    def abort(self, job: Job) -> None:
+    def abort(self, token: str) -> None:
         """Drop the import's replication slot and publications on the source."""
         with self._server.session() as source:
-            Replication(job.token).remove(source)
+            Replication(token).remove(source)
 
     def cleanup_hint(self, token: str) -> str:
         """Return the SQL with which a user can remove the import's slot and publications by

@@ -34,7 +34,7 @@ from tests.e2e.imports.postgres_source import (
     imported,
     running_source,
 )
-from tests.e2e.local import LocalCluster
+from tests.e2e.local import LocalCluster, local_cluster
 from tests.support.command import BOREAL
 from tests.support.waiting import TIMEOUT_S, until
 
@@ -437,6 +437,14 @@ def held_up(fleet, source, name, url):
                 yield process
             finally:
                 process.kill()
+
+
+def test_deleting_the_fleet_cleans_up_the_source(source, name, small):
+    with local_cluster("--readers=0", "--postgres=bundled") as doomed:
+        doomed.boreal("import", name, "--from", small, "--yes", "--method=logical")
+        assert source.leftovers(name)
+        doomed.boreal("delete", "--yes")
+        assert source.leftovers(name) == []
 
 
 @pytest.mark.long

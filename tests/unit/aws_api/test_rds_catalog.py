@@ -12,6 +12,8 @@ from botocore.session import Session
 
 from aws_api.records import Private, Secret
 from aws_api.secrets import store
+from aws_api.wire.errors import AwsError
+from boreal.migration.record import Record, Stage
 from boreal.rpc.generated.catalog_pb2 import (
     ClusterSpec,
     ClusterState,
@@ -45,6 +47,21 @@ def test_another_front_ends_clone_inherits_and_keeps_what_it_set(rds):
     stored = rds.catalog.entries["dev"].spec
     assert (stored.deletion_protection, stored.pause_after_s) == (True, 60)
     assert list(stored.instances) == instances
+
+
+def test_a_cluster_is_not_deleted_while_its_import_has_a_slot(rds):
+    record = Record(
+        stage=Stage.FOLLOWING, source="postgresql://db/shop", live=True, token="1", pause_after_s=0
+    )
+    for name, live in (("following", True), ("from-file", False)):
+        spec = ClusterSpec(name=name)
+        replace(record, live=live).store(spec)
+        rds.catalog.add(spec)
+    with pytest.raises(AwsError, match="boreal import following --abort"):
+        rds("DeleteDBCluster", DBClusterIdentifier="following", **SKIP)
+    assert not rds.catalog.entries["following"].spec.deleting
+    deleted = rds("DeleteDBCluster", DBClusterIdentifier="from-file", **SKIP)
+    assert deleted["DBCluster"]["Status"] == "deleting"
 
 
 def test_a_taken_name_is_never_adopted(rds):

@@ -209,10 +209,10 @@ class PhysicalPostgres:
                     "Unless that was autovacuum, those changes are NOT in the new cluster"
                 )
 
-    def abort(self, job: Job) -> None:
+    def abort(self, token: str) -> None:
         """Drop the import's replication slot on the source."""
         with self._first.session() as source:
-            Replication(job.token).drop_slot(source)
+            Replication(token).drop_slot(source)
 
     def cleanup_hint(self, token: str) -> str:
         """Return the SQL with which a user can drop the import's slot by hand."""
