@@ -385,7 +385,7 @@ async def test_views_keep_the_types_that_duckdb_lacks(pair):
     [
         "s::char(5)",
         "t.v::char",
-        "rtrim(s::varchar(5))",
+        "rtrim(md5(s)::varchar(5))",  # PostgreSQL cuts characters, and Redshift bytes
         "coalesce(v::char(6), 'none')",
         "regexp_replace(s, '^a*', '-')",
     ],
