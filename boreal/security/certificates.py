@@ -391,7 +391,7 @@ def _read_key(path: Path) -> ec.EllipticCurvePrivateKey | None:
 def _not_pem(path: Path, what: str) -> BadUsage:
     return BadUsage(
         f"{path} is not {what} in PEM format, saved as ASCII. TLS libraries read no other "
-        "encoding, such as UTF-16; put the original file back"
+        "encoding, such as UTF-16; put the original file back, or remove it, and it is made anew"
     )
 
 
