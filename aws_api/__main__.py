@@ -88,12 +88,6 @@ class ServerConfig:
     region: str
     is_local: bool
     """Whether `data_dir` belongs to a local fleet, which may be linked to other regions."""
-    strict: bool
-    """Whether to use AWS's defaults (strict mode), whatever `boreal aws-env` has set."""
-    like_aurora: bool = False
-    """Whether new clusters get Aurora's refusals and defaults, whatever `boreal aws-env` has
-    set.
-    """
     others: str = ""
     """The URL of the emulator of other AWS services. Overrides what `boreal aws-env` has set."""
     certificate: ssl.SSLContext | None = None
@@ -111,8 +105,6 @@ async def run(config: ServerConfig, control: RemoteCluster, deployment: Deployme
                 region=config.region,
                 clock=time.time,
                 peers=Peers(config.data_dir if config.is_local else None),
-                strict=lambda: config.strict or aws.is_strict(config.data_dir),
-                like_aurora=lambda: config.like_aurora or aws.is_like_aurora(config.data_dir),
                 own_secret_of=AccessKeys(config.keys).secret_of,
                 emulator=Emulator(lambda: config.others or aws.others(config.data_dir)),
             )
@@ -241,16 +233,6 @@ _PORT = click.IntRange(1, 65535)
     help='Accepted key pairs: JSON, {"ACCESSKEYID": "SECRET"}.  [default: in --data-dir]',
 )
 @click.option(
-    "--strict",
-    is_flag=True,
-    help="Behave as AWS does: the Data API is off unless enabled, and does not coerce strings.",
-)
-@click.option(
-    "--like-aurora",
-    is_flag=True,
-    help="Create clusters with Aurora's refusals and defaults. This includes --strict.",
-)
-@click.option(
     "--others", default="", metavar="URL", help="An emulator of AWS's other services, such as moto."
 )
 @click.option(
@@ -309,8 +291,6 @@ def main(
     metrics_port: int | None,
     region: str,
     access_keys: Path | None,
-    strict: bool,
-    like_aurora: bool,
     others: str,
     control: str | None,
     writer: tuple[str, int] | None,
@@ -336,8 +316,6 @@ def main(
         metrics_port=metrics_port,
         region=region,
         is_local=control is None,
-        strict=strict or like_aurora,
-        like_aurora=like_aurora,
     )
     try:
         config = replace(config, others=others and aws.check_others(others))

@@ -100,7 +100,7 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
         proxies = Supervisor(context, metrics, log_store)
         stack.push_async_callback(proxies.close)
         data_calls = CallCounter(proxies.add_metrics)
-        data = DataApi(partial(target, context, count=data_calls.count), strict=context.strict)
+        data = DataApi(partial(target, context, count=data_calls.count))
         rds_calls = {**HANDLERS, **event_calls.handlers(events), **proxy_calls.handlers(proxies)}
         handlers: dict[str, Handler] = {
             "application-autoscaling": AutoScaling(context, scaler),

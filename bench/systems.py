@@ -309,7 +309,8 @@ class Boreal:
     def start(self) -> None:
         if self._target is not None:  # two systems may be one cluster
             return
-        self.command("up", "--port", str(free_ports(1)[0]), *self._options)
+        # The stock servers that it is compared with have PostgreSQL's and MySQL's own defaults.
+        self.command("up", "--port", str(free_ports(1)[0]), "--no-like-aurora", *self._options)
         if self._by_tcp:
             self.restart_by_tcp(self.writer()["name"])
         config = cluster.load(self._directory)

@@ -43,7 +43,15 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption(
         "--boreal-like-aurora",
         action="store_true",
-        help="The tests need Aurora's refusals and defaults, as after `boreal up --like-aurora`.",
+        default=None,
+        help="The tests need Aurora's refusals and defaults, which a throwaway fleet has anyway.",
+    )
+    group.addoption(
+        "--boreal-no-like-aurora",
+        action="store_false",
+        dest="boreal_like_aurora",
+        default=None,
+        help="The tests need a cluster that only logs what Aurora refuses.",
     )
 
 

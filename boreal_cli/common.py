@@ -250,6 +250,13 @@ def agree_to_slot_loss(operation: str, slots: Sequence[str]) -> None:
         raise BadUsage("nothing was changed; answer y, or say --yes in a script")
 
 
+restart_option = click.option(
+    "--yes",
+    is_flag=True,
+    help="Restart the cluster without asking, if a parameter that Aurora requires needs that.",
+)
+
+
 def agrees(question: str) -> bool:
     """Ask for confirmation. End of input means no."""
     try:

@@ -98,10 +98,10 @@ def _first_range(text: str, runtime: Runtime) -> CapacityRange:
     "[default: 16]",
 )
 @click.option(
-    "--like-aurora",
-    is_flag=True,
-    help="Create the first cluster with Aurora's refusals and defaults. The control plane does not "
-    "start if that cluster exists without them.",
+    "--like-aurora/--no-like-aurora",
+    default=None,
+    help="Whether a new fleet's clusters have Aurora's refusals and defaults. With --like-aurora, "
+    "a first cluster that exists without them is an error.  [default: they have]",
 )
 @click.option(
     "--engine-dir",
@@ -158,7 +158,7 @@ def main(
     runtime: str | None,
     engine: str | None,
     engine_version: str,
-    like_aurora: bool,
+    like_aurora: bool | None,
     engine_dir: Path | None,
     region: str | None,
     secondary_of: str,

@@ -20,6 +20,7 @@ from boreal.concurrency.tasks import TaskGroup
 from boreal.engines import POSTGRES
 from boreal.engines.versions import ask_for_build
 from boreal.errors import BadUsage, CorruptData, RecoveryNeeded
+from boreal.model import like_aurora
 from boreal.model.capacity import CapacityRange
 from boreal.model.identifiers import ask_for_aurora_version
 from boreal.model.settings_store import FILE as SETTINGS
@@ -114,8 +115,8 @@ class ControlConfig:
     """The engine build that the first cluster asks for; empty for the default."""
     aurora_version: str = ""
     """The version of Aurora MySQL that the first cluster of a new store asks for."""
-    like_aurora: bool = False
-    """Whether the first cluster must have Aurora's refusals and defaults."""
+    like_aurora: bool | None = None
+    """Whether a new fleet is like Aurora. True also requires that of a stored first cluster."""
     secondary_of: str = ""
     """The global cluster that the first cluster of a new store joins."""
     capacity: CapacityRange | None = None
@@ -132,10 +133,14 @@ def new_volume_id() -> VolumeId:
 def _first_spec(config: ControlConfig) -> ClusterSpec:
     """Build the spec of a new fleet's first cluster from the control plane's options."""
     engine = config.engine or POSTGRES
-    spec = ClusterSpec(engine=engine, major=config.major, like_aurora=config.like_aurora)
+    spec = ClusterSpec(engine=engine, major=config.major)
+    if config.like_aurora is False:
+        spec.fleet.no_like_aurora = True
     ask_for_aurora_version(spec, config.aurora_version)
     if config.secondary_of:
         spec.origin.global_cluster = config.secondary_of
+    # A secondary that does not ask for a mode gets its primary's when it joins.
+    spec.like_aurora = config.like_aurora or like_aurora.of_new_cluster(spec, spec.fleet)
     spec.locale = locale_of(spec)
     return spec
 
@@ -266,8 +271,8 @@ async def _serve_catalog(
         with closing(catalog):
             if config.like_aurora and not catalog.get(FIRST).spec.like_aurora:
                 raise BadUsage(
-                    "the first cluster was created without --like-aurora, and a cluster keeps its "
-                    "mode. Unset BOREAL_LIKE_AURORA for the control plane, or create a new fleet"
+                    "the first cluster is not like Aurora, and a cluster keeps its mode. "
+                    "Unset BOREAL_LIKE_AURORA for the control plane, or create a new fleet"
                 )
             if config.engine not in {None, stored := catalog.get(FIRST).spec.engine}:
                 _log.warning("--engine is ignored: the first cluster exists", engine=stored)

@@ -120,7 +120,7 @@ services:
       BOREAL_TLS_DIR: /etc/boreal/tls
       BOREAL_ENGINE: ${BOREAL_ENGINE:-postgres}
       BOREAL_ENGINE_VERSION: ${BOREAL_ENGINE_VERSION:-}
-      # 1 creates the first cluster with Aurora's refusals and defaults.
+      # 0 creates the fleet without Aurora's refusals and defaults.
       BOREAL_LIKE_AURORA:
       BOREAL_DEFAULT_BUILDS:
       # Both count only at the first start. `make compose-global-up` sets them.
@@ -322,7 +322,6 @@ services:
       BOREAL_TLS_DIR: /etc/boreal/tls
       BOREAL_DEFAULT_BUILDS:
       BOREAL_REGION:
-      BOREAL_LIKE_AURORA:
       BOREAL_OTHERS:
       BOREAL_PORT: "7300"
       BOREAL_METRICS_PORT: "9101"

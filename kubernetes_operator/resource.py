@@ -110,7 +110,8 @@ class Resource:
         )
         entry.major = chosen_major(entry.engine, self.body["spec"].get("engineVersion"))
         ask_for_build(entry, self.body["spec"].get("engineVersion"))
-        entry.like_aurora = self.body["spec"].get("likeAurora", False)
+        if "likeAurora" in self.body["spec"]:
+            entry.like_aurora = self.body["spec"]["likeAurora"]
         if origin := self.body["spec"].get("from"):
             target = (
                 parse(origin["at"], self._created_at()) if origin.get("at") else RecoveryTarget()

@@ -20,6 +20,7 @@ from boreal.local.data_dir import delete_files
 from boreal.local.fleet import ENGINE
 from boreal.local.ports import free_ports
 from boreal.local.processes import LocalProcesses
+from boreal.model import like_aurora
 from boreal.names import CONTROL, INSTANCE_NAMES
 from boreal.operations.lifecycle import bring_up, take_down
 from boreal.operations.up_options import UpOptions
@@ -80,6 +81,7 @@ def _up_options(experiment: Experiment, data_dir: Path) -> UpOptions:
         postgres_port=port,
         readers=experiment.readers,
         engine=experiment.engine,
+        like_aurora=experiment.like_aurora,
         capacity=experiment.capacity,
         cache_bytes=experiment.cache_bytes,
         history_bytes=experiment.history_bytes,
@@ -96,8 +98,10 @@ def temporary_regions(
     experiment: Experiment, spec: RegionsSpec, display: Display
 ) -> Iterator[GlobalDeployment]:
     """A new global cluster that is deleted afterwards."""
+    is_like_aurora = like_aurora.of_new_fleet(os.environ, asked=experiment.like_aurora)
     options = (
         f"--engine={experiment.engine or POSTGRES}",
+        "--like-aurora" if is_like_aurora else "--no-like-aurora",
         f"--readers={experiment.readers}",
         *((f"--cache-size={experiment.cache_bytes}",) if experiment.cache_bytes else ()),
         *(f"--setting={each}" for each in _settings(experiment)),
@@ -143,6 +147,7 @@ def _watchdog(directory: Path) -> subprocess.Popen[bytes]:
 def existing(data_dir: Path, experiment: Experiment, display: Display) -> Iterator[Deployment]:
     """Lock a running local cluster for an experiment. Raises BadUsage if it has too few readers."""
     config = cluster.load(data_dir)
+    _check_mode(experiment, is_like_aurora=config.like_aurora)
     _check_readers(experiment, len(config.compute), f"`boreal add-reader{where_option(data_dir)}`")
     with _exclusive(data_dir):
         _undo_local(config)
@@ -178,6 +183,7 @@ def in_containers(
     Raises BadUsage if the cluster does not fit the experiment.
     """
     status = runner.healthy_status(deployment)
+    _check_mode(experiment, is_like_aurora=status["like_aurora"])
     _check_readers(experiment, len(status["compute"]), "another instance")
     if why := runner.unsupported(experiment, status["engine"]):
         raise BadUsage(why)
@@ -210,6 +216,14 @@ def _promote_first_instance(deployment: Deployment) -> None:
     """
     if INSTANCE_NAMES[0] in topology_of(runner.healthy_status(deployment)).readers:
         deployment.fail_over(INSTANCE_NAMES[0])
+
+
+def _check_mode(experiment: Experiment, *, is_like_aurora: bool) -> None:
+    if experiment.like_aurora not in {None, is_like_aurora}:
+        raise BadUsage(
+            f"the cluster is {'' if is_like_aurora else 'not '}like Aurora, and {experiment.name} "
+            "asks for the other mode. Let it make a cluster of its own"
+        )
 
 
 def _check_readers(experiment: Experiment, instances: int, remedy: str) -> None:

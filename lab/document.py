@@ -102,6 +102,12 @@ class Value:
             self.refuse(f"{word[:_SHOWN]!r} is not a {what}; {suggestion(word, known)}")
         return word
 
+    def flag(self) -> bool:
+        """Return the value as true or false."""
+        if not isinstance(value := self.plain(), bool):
+            self.refuse("this must be true or false")
+        return value
+
     def number(self, least: float, most: float) -> float:
         """Return the value as a number from `least` to `most`."""
         found = self.plain()

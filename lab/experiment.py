@@ -53,7 +53,15 @@ _FIELDS = (
     *("description", "cluster", "regions", "duration"),
     *("application", "workloads", "faults", "expectations"),
 )
-_CLUSTER_FIELDS = ("engine", "readers", "capacity", "cache-size", "history-size", "settings")
+_CLUSTER_FIELDS = (
+    "engine",
+    "like-aurora",
+    "readers",
+    "capacity",
+    "cache-size",
+    "history-size",
+    "settings",
+)
 WHOLE_AGAIN, PAGES_AGREE, TABLES_ARE_INTACT = "whole-again", "pages-agree", "tables-are-intact"
 NO_SERVER_CRASHED, STORAGE_IS_INTACT = "no-server-crashed", "storage-is-intact"
 NO_FAILOVER, BACKUP_RESTORES = "no-failover", "backup-restores"
@@ -112,6 +120,8 @@ class Experiment:
     triggers: tuple[Trigger, ...]
     expectations: tuple[ExpectationSpec, ...]
     settings: Mapping[str, str] = field(default_factory=dict)
+    like_aurora: bool | None = None
+    """Whether a temporary cluster has Aurora's refusals and defaults; None for the default."""
     capacity: CapacityRange | None = None
     """The serverless capacity range of a temporary cluster's instances; None if they are
     unlimited.
@@ -233,6 +243,7 @@ def parse(text: str, source: str, name: str, vocabulary: Vocabulary) -> Experime
         if "expectations" in fields
         else (),
         settings=settings,
+        like_aurora=cluster["like-aurora"].flag() if "like-aurora" in cluster else None,
         capacity=_capacity(cluster["capacity"]) if "capacity" in cluster else None,
         cache_bytes=_size_bytes(cluster.get("cache-size"), "cache", _MIN_CACHE_MIB),
         history_bytes=_size_bytes(cluster.get("history-size"), "history", 1),

@@ -182,6 +182,12 @@ def main() -> None:
     type=click.Choice(tuple(ENGINE_TITLES)),
     help="Run this database engine in the temporary cluster.  [default: postgres]",
 )
+@click.option(
+    "--like-aurora/--no-like-aurora",
+    default=None,
+    help="Choose whether the temporary cluster refuses what Aurora refuses, or only logs it.  "
+    "[default: --like-aurora]",
+)
 @_duration(
     "stale-dns",
     application_spec.DEFAULT_STALE_DNS_S,
@@ -247,6 +253,7 @@ def rehearse(
     data_dir: Path | None,
     cluster_name: str | None,
     engine: str | None,
+    like_aurora: bool | None,
     stale_dns_s: float,
     addresses: bool,
     clients: int,
@@ -314,7 +321,11 @@ def rehearse(
         for number, check in enumerate(checks, 1)
     ]
     experiments = {
-        name: replace(experiment_of(name, application, loads, within_s), engine=engine)
+        name: replace(
+            experiment_of(name, application, loads, within_s),
+            engine=engine,
+            like_aurora=like_aurora,
+        )
         for name in scenarios or SCENARIOS
     }
     options = DeploymentOptions(data_dir=data_dir, cluster=cluster_name)

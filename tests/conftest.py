@@ -12,6 +12,7 @@ from hypothesis import HealthCheck, settings
 
 from boreal.engines import locales
 from boreal.local.ports import PORTS_VARIABLE
+from boreal.model import like_aurora
 
 pytest_plugins = ["tests.support.fixture_time", "tests.support.incidents", "tests.support.shuffle"]
 
@@ -24,6 +25,28 @@ settings.register_profile(
     derandomize=True,
 )
 settings.load_profile("untimed")
+
+NOT_LIKE_AURORA = (
+    "tests/differential/",
+    "tests/e2e/imports/",
+    "tests/e2e/mysql/",
+    "tests/e2e/postgres/",
+    "tests/e2e/regions/",
+    "tests/e2e/versions/",
+    "tests/e2e/zero_etl/",
+    "tests/released/",
+)
+"""The suites whose new fleets opt out, as those of `long` do. The marker `like_aurora` opts in."""
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """A hook and no fixture, because it must come before the fleets of wider scopes."""
+    opts_out = item.nodeid.startswith(NOT_LIKE_AURORA) or item.get_closest_marker("long")
+    if opts_out and not item.get_closest_marker("like_aurora"):
+        os.environ[like_aurora.VARIABLE] = "0"
+    else:
+        os.environ.pop(like_aurora.VARIABLE, None)
 
 
 def pytest_configure() -> None:

@@ -36,12 +36,7 @@ class DataApi:
         *,
         limits: Limits | None = None,
         clock: Callable[[], float] = time.monotonic,
-        strict: Callable[[], bool] = lambda: False,
     ) -> None:
-        """Create the handler. `strict` is called for each request, and says whether string
-        parameters are typed as text, as on AWS.
-        """
-        self._strict = strict
         self._databases = databases
         self._limits = limits or Limits()
         self._clock = clock
@@ -173,9 +168,7 @@ class DataApi:
             raise AwsError("ValidationException", message, status=400)
         if not sql.strip():
             raise AwsError("ValidationException", "SQL is empty", status=400)
-        return Call(
-            sql=sql, sets=sets, request=parameters, limits=self._limits, strict=self._strict()
-        )
+        return Call(sql=sql, sets=sets, request=parameters, limits=self._limits)
 
     async def _sweep_forever(self) -> None:
         while True:

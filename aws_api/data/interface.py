@@ -24,7 +24,6 @@ class Call:
     request: Mapping[str, Any]
     """The whole request, from which the options for formatting the result are read."""
     limits: Limits
-    strict: bool
 
 
 class Session(Protocol):

@@ -15,6 +15,7 @@ from aws_api.emulator import Emulator
 from aws_api.engines.interface import EngineParameters, Login
 from aws_api.iam.directory import Directory
 from aws_api.rds import auto_upgrade, sizes
+from aws_api.rds.attributes import fields_of
 from aws_api.rds.conversion import from_backup, from_entry
 from aws_api.rds.inventory import Inventory
 from aws_api.rds.last_answers import LastAnswers
@@ -116,14 +117,6 @@ class RdsContext:
     peers: Peers = field(default_factory=Peers)
     account: Account = field(init=False)
     warehouse: Warehouse = field(init=False)
-    strict: Callable[[], bool] = lambda: False
-    """A function that says whether AWS's defaults apply (strict mode), which can change at
-    runtime.
-    """
-    like_aurora: Callable[[], bool] = lambda: False
-    """A function that says whether new clusters get Aurora's refusals and defaults, which can
-    change at runtime.
-    """
     own_secret_of: Callable[[str], str | None] = lambda _: None
     """A function that returns the secret of one of this fleet's root access keys, or None."""
     emulator: Emulator = field(default_factory=Emulator)
@@ -373,9 +366,18 @@ class RdsContext:
         region = names.region_of(given)
         return region if region in {*self.linked_regions(), *self.peers.by_region} else ""
 
+    def like_aurora(self) -> bool:
+        """Whether the fleet's new clusters get Aurora's refusals and defaults."""
+        first = self.watched.entries.get(FIRST) if self.watched else None
+        return not (first and first.spec.fleet.no_like_aurora)
+
     def has_data_api(self, cluster: Cluster) -> bool:
-        """Whether a cluster has the Data API enabled. The default is on, except in strict mode."""
-        enabled = bool(cluster.options.get("HttpEndpointEnabled", not self.strict()))
+        """Whether a cluster has the Data API enabled.
+
+        As on AWS, one that this API has created must ask for it, unless it is not like Aurora.
+        """
+        must_ask = cluster.spec.like_aurora and fields_of(cluster.spec).resource_id
+        enabled = bool(cluster.options.get("HttpEndpointEnabled", not must_ask))
         return enabled and not cluster.is_internal
 
     def login(self, cluster: Cluster) -> Login:

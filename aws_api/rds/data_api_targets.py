@@ -51,7 +51,8 @@ async def target(
     name = database or cluster.database
     if cluster.engine.catalog_name == MYSQL:
         return MysqlTarget(login=login, name=name)
-    return PostgresTarget(dsn=dsn(login, name or DATABASE), name=name or DATABASE)
+    name = name or DATABASE
+    return PostgresTarget(dsn=dsn(login, name), name=name, strict=cluster.spec.like_aurora)
 
 
 async def _cluster(context: RdsContext, arn: str) -> Cluster:

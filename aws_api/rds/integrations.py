@@ -18,7 +18,7 @@ from aws_api.redshift.model import Namespace, namespace_arn, with_arn
 from aws_api.tags import listed
 from aws_api.wire.errors import AwsError
 from boreal.archive.iceberg_url import FORMS, check_iceberg_url, is_iceberg_url
-from boreal.engines import MYSQL, POSTGRES
+from boreal.engines import required_parameters
 from boreal.errors import BadUsage, BorealError
 from boreal.model import data_filter
 from boreal.names import (
@@ -37,29 +37,6 @@ _MODIFIABLE: Final = {
 }
 """The field of the integration's spec that each modifiable parameter sets."""
 _CONFLICT: Final = "IntegrationConflictOperationFault"
-_REQUIRED_PARAMETERS: Final = {
-    POSTGRES: {
-        "rds.logical_replication": "1",
-        "aurora.enhanced_logical_replication": "1",
-        "aurora.logical_replication_backup": "0",
-        "aurora.logical_replication_globaldb": "0",
-    },
-    MYSQL: {
-        "aurora_enhanced_binlog": "1",
-        "binlog_backup": "0",
-        "binlog_format": "ROW",
-        "binlog_replication_globaldb": "0",
-        "binlog_row_metadata": "FULL",
-    },
-}
-"""The cluster parameters that Aurora requires of an integration's source, by engine.
-
-See https://docs.aws.amazon.com/AmazonRDS/latest/AuroraUserGuide/zero-etl.setting-up.html
-"""
-_FLAGS: Final = {
-    **dict.fromkeys(("1", "on", "true", "yes"), "1"),
-    **dict.fromkeys(("0", "off", "false", "no"), "0"),
-}
 
 
 async def create(context: RdsContext, parameters: Parameters) -> Result:
@@ -77,19 +54,15 @@ async def create(context: RdsContext, parameters: Parameters) -> Result:
 
 
 async def _require_parameters(context: RdsContext, cluster: Cluster) -> None:
-    """Raise AwsError if a cluster with `--like-aurora` lacks a parameter that Aurora needs."""
+    """Raise AwsError if a cluster that is like Aurora lacks a parameter that Aurora needs."""
     if not cluster.spec.like_aurora:
         return
-    required = _REQUIRED_PARAMETERS[cluster.engine.catalog_name]
+    required = required_parameters.FOR_INTEGRATION[cluster.engine.catalog_name]
     settings = await context.control.of(cluster.spec.name).change_settings({}, ())
     # Only the group has the parameters that do not reach the server.
     values = {each.name: each.value for each in settings}
     values = parameter_groups.group_values(context, cluster) | values
-    if lacking := [
-        f"{name}={wanted}"
-        for name, wanted in required.items()
-        if _normalized(values.get(name, "")) != wanted
-    ]:
+    if lacking := [f"{x}={y}" for x, y in required_parameters.lacking(required, values).items()]:
         raise AwsError(
             "InvalidParameterCombination",
             f"The source of an integration needs {', '.join(lacking)}. Set that in the DB cluster "
@@ -101,10 +74,6 @@ async def _require_parameters(context: RdsContext, cluster: Cluster) -> None:
             "InvalidDBClusterStateFault",
             f"{pending[0]} is pending-reboot. Reboot the instances of {cluster.name}.",
         )
-
-
-def _normalized(value: str) -> str:
-    return _FLAGS.get(value.lower(), value.upper())
 
 
 async def _start_warehouse(context: RdsContext) -> None:

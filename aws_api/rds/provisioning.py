@@ -249,7 +249,6 @@ async def create_empty(
         database=parameters.get("DatabaseName", ""),
     )
     spec.encrypted = given.get("StorageEncrypted", False)
-    spec.like_aurora = context.like_aurora()
     set_salt(spec, new_salt())  # also for a master user `boreal`, until it has its own password
     if spec.engine == POSTGRES:
         spec.locale = locales.choose(locales.AURORA, spec.engine, logs.Log().warning)

@@ -143,7 +143,7 @@ async def handle(
         )
     validation.check_identifiers(operation, parameters)
     validation.check_sizes(operation, parameters)
-    validation.check_counts(operation, parameters, strict=context.strict())
+    validation.check_counts(operation, parameters, strict=context.like_aurora())
     # A fleet without links serves every region's name.
     validation.check_zones((context.region, caller.region if caller else ""), parameters)
     for name, value in parameters.items():

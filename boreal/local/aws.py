@@ -24,7 +24,7 @@ from boreal.local.regions import linked_fleets
 from boreal.model.regions import DEFAULT_REGION
 from boreal.names import HOST, SERVICE_ENDPOINTS
 from boreal.security import access_keys
-from boreal.system.files import make_directory, sync_directory, write_atomic
+from boreal.system.files import make_directory, write_atomic
 from boreal.system.socket_paths import ShortPaths
 from boreal_launcher import AS_MODULE
 
@@ -39,8 +39,6 @@ PORTS_SOCKET: Final = "ports.sock"
 fleet's AWS API.
 """
 _SERVICE: Final = "service.json"
-_STRICT: Final = "strict"
-_LIKE_AURORA: Final = "like-aurora"
 _OTHERS: Final = "others"
 _EMULATOR_URL: Final = re.compile(r"https?://([\w.-]+|\[[0-9a-f:]+\])(?::([0-9]{1,5}))?", re.ASCII)
 KEYS: Final = "access-keys.json"
@@ -108,39 +106,6 @@ def first_key(path: Path) -> tuple[str, str]:
 def keys_file(fleet: Path) -> Path:
     """The path of the file with a local fleet's AWS access keys."""
     return fleet / NAME / KEYS
-
-
-def is_strict(fleet: Path) -> bool:
-    """Whether the fleet's AWS API has AWS's defaults instead of Boreal's more lenient ones."""
-    return (fleet / NAME / _STRICT).exists() or is_like_aurora(fleet)
-
-
-def set_strict(fleet: Path, *, strict: bool) -> None:
-    """Choose between AWS's strict defaults and Boreal's lenient ones. A running API follows from
-    its next call on.
-    """
-    _mark(fleet / NAME / _STRICT, exists=strict)
-
-
-def is_like_aurora(fleet: Path) -> bool:
-    """Whether the clusters that the fleet's AWS API creates get Aurora's refusals and defaults."""
-    return (fleet / NAME / _LIKE_AURORA).exists()
-
-
-def set_like_aurora(fleet: Path, *, like_aurora: bool) -> None:
-    """Choose whether the clusters that the AWS API creates from now on get Aurora's refusals and
-    defaults.
-    """
-    make_directory(fleet / NAME, 0o700)
-    _mark(fleet / NAME / _LIKE_AURORA, exists=like_aurora)
-
-
-def _mark(marker: Path, *, exists: bool) -> None:
-    if exists:
-        write_atomic(marker, "")
-    elif marker.exists():
-        marker.unlink(missing_ok=True)
-        sync_directory(marker.parent)
 
 
 def check_others(url: str) -> str:
@@ -243,9 +208,6 @@ def configure(config: ClusterConfig, *, runs: bool) -> AwsService:
 def _copy_options_of_peers(fleet: Path) -> None:
     peers = [each.fleet.directory for each in linked(fleet).values()]
     make_directory(fleet / NAME, 0o700)
-    for marker in (_STRICT, _LIKE_AURORA):
-        if any((peer / NAME / marker).exists() for peer in peers):
-            _mark(fleet / NAME / marker, exists=True)
     if url := next(filter(None, map(others, peers)), ""):
         set_others(fleet, url)
 

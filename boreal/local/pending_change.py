@@ -36,6 +36,8 @@ class PendingChange:
     """The fleet's default backup retention. The first cluster gets it too, if it has no retention
     period.
     """
+    like_aurora: bool | None = None
+    """The fleet's default for new clusters."""
     settings: Mapping[str, str] = field(default_factory=dict)
     locale: str = ""
     build: str = ""
@@ -56,6 +58,8 @@ class PendingChange:
         if self.default_retention_days is not None:
             spec.fleet.default_retention_days = self.default_retention_days
             spec.backup_retention_days = spec.backup_retention_days or self.default_retention_days
+        if self.like_aurora is not None:
+            spec.fleet.no_like_aurora = not self.like_aurora
         if self.retention_days is not None:
             spec.backup_retention_days = self.retention_days
 
@@ -96,9 +100,7 @@ def write(fleet: Path, change: PendingChange) -> None:
     """Replace the pending change, durably. The caller holds `cluster.locked`."""
     path = fleet / FILE
     if change:
-        # Without the empty ones, which a control plane of an earlier release may not know.
-        content = {name: value for name, value in asdict(change).items() if value != ""}
-        write_atomic(path, json.dumps({"format": _FORMAT, **content}, indent=2) + "\n")
+        write_atomic(path, json.dumps({"format": _FORMAT, **asdict(change)}, indent=2) + "\n")
     elif path.exists():
         path.unlink()
         sync_directory(fleet)  # back after a power cut, it would undo later changes

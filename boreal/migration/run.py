@@ -58,7 +58,7 @@ def begin(
     capacity: CapacityRange | None = None,
     major: int = 0,
     aurora_version: str = "",
-    like_aurora: bool = False,
+    like_aurora: bool,
 ) -> str:
     """Create the cluster and copy a checked source into it; return its connection string.
 
@@ -70,10 +70,10 @@ def begin(
     set_range(spec, capacity)
     ask_for_aurora_version(spec, aurora_version)
     spec.like_aurora = like_aurora
-    if like_aurora and spec.engine == POSTGRES:
-        spec.locale = locales.DEFAULT  # the checks have told the user that `postgres` gets this one
     if method is Method.PHYSICAL:
         spec.origin.physical_import = True
+    elif like_aurora and spec.engine == POSTGRES:
+        spec.locale = locales.DEFAULT  # the checks have told the user that `postgres` gets this one
     pause_after_s = choose_pause_after_s(spec, destination.runtime(), pause_after_s)
     attempt = partial(_attempt, destination, source, given, spec, port, pause_after_s, reporter)
     for _ in range(_ATTEMPTS - 1):

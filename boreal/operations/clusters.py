@@ -19,6 +19,7 @@ from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs
 from boreal.local.data_dir import delete_files
 from boreal.local.processes import LocalProcesses
+from boreal.model import like_aurora
 from boreal.names import FIRST, PUBLISHED_PORT, check_name, connection_string
 from boreal.operations.engine_choice import check_prerequisites
 from boreal.operations.pausing import choose_pause_after_s
@@ -59,18 +60,24 @@ def check_running(place: Place) -> None:
         raise BadUsage(place.down_message)
 
 
-def check_knows_like_aurora(place: Place) -> None:
-    """Raise BadUsage if the running control plane would ignore `--like-aurora`."""
+def mode_of_new(place: Place, spec: ClusterSpec) -> bool:
+    """Whether the fleet would make a new cluster with this spec like Aurora."""
 
-    async def knows() -> bool:
+    async def first() -> CatalogEntry:
         async with connect(place) as control:
-            return (await of_control_plane(control.catalog.listing(FIRST), place)).knows_like_aurora
+            return await of_control_plane(control.catalog.get(FIRST), place)
 
-    if not asyncio.run(knows()):
-        raise BadUsage(
-            "an earlier release of Boreal started this fleet, and it would ignore --like-aurora; "
-            "stop the fleet, and start it with this release"
-        )
+    return like_aurora.of_new_cluster(spec, asyncio.run(first()).spec.fleet)
+
+
+async def set_default_mode(place: Place, *, is_like_aurora: bool) -> None:
+    """Choose whether the fleet's new clusters are like Aurora, unless they ask for a mode."""
+
+    def change(spec: ClusterSpec) -> None:
+        spec.fleet.no_like_aurora = not is_like_aurora
+
+    async with connect(place) as control:
+        await of_control_plane(control.catalog.update(FIRST, change), place)
 
 
 def add(
@@ -86,8 +93,6 @@ def add(
     The `settings` are stored before that instance creates the cluster's volume.
     """
     check_running(place)
-    if spec.like_aurora:
-        check_knows_like_aurora(place)
     if settings:
         lookup(spec.engine).settings.admit(settings)
     if isinstance(place, ClusterConfig) and spec.engine:
@@ -96,7 +101,7 @@ def add(
         check_prerequisites(spec.engine, installation, place.fleet.engine_dir)
         if not spec.HasField("origin"):
             spec.locale = locales.of_new_cluster(
-                spec.locale, spec.engine, reporter.notice, like_aurora=spec.like_aurora
+                spec.locale, spec.engine, reporter.notice, like_aurora=mode_of_new(place, spec)
             )
 
     async def added() -> CatalogEntry:

@@ -91,7 +91,7 @@ def prepare_config(
     """
     before = former(options.data_dir)
     engine = engine_of(options.engine, before)
-    like_aurora = mode_of(before, like_aurora=options.like_aurora)
+    like_aurora = mode_of(before, reporter, asked=options.like_aurora)
     postgres, mysql = postgres_of(options, before), mysql_of(options, before)
     engine_dir = before.fleet.engine_dir if before else options.data_dir
     allow, had = options.allow_untested, before.fleet if before else None
@@ -159,8 +159,6 @@ def _with_fleet_options(config: ClusterConfig, options: UpOptions) -> ClusterCon
 def _prepare_access(config: ClusterConfig, options: UpOptions, reporter: Reporter) -> None:
     if options.aws_port:
         aws.configure_as(options.data_dir, options.aws_port, options.access_key)
-        if options.like_aurora:
-            aws.set_like_aurora(options.data_dir, like_aurora=True)
     if options.exposure is None and config.fleet.exposure.is_external:
         reporter.notice("SQL and the AWS API are open on every interface, as `boreal serve` asked")
 
@@ -222,6 +220,8 @@ def change_asked_for(
     # Only the control plane knows whether the cluster of a linked region may pause.
     if options.capacity and (options.capacity.min_acu or not fleet.links):
         change = replace(change, capacity=options.capacity)
+    if before and options.like_aurora is not None:
+        change = replace(change, like_aurora=options.like_aurora)
     has_new_archive = before and fleet.archive_url != before.fleet.archive_url
     if options.retention_days is not None or has_new_archive:
         change = replace(change, default_retention_days=fleet.retention_days)

@@ -65,8 +65,8 @@ class UpOptions:
     """
     locale: str | None = None
     """The locale of a new cluster's databases."""
-    like_aurora: bool = False
-    """Whether the cluster must have Aurora's refusals and defaults. False keeps its mode."""
+    like_aurora: bool | None = None
+    """Whether the fleet's new clusters have Aurora's refusals and defaults."""
     init_dir: Path | None = None
     """The directory of a new fleet's init scripts. They are only recorded here; the command runs
     them.

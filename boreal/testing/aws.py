@@ -68,7 +68,7 @@ def start_api(config: ClusterConfig, secret_name: str = _SECRET) -> AwsApi:
     with closing(AwsClient(service.environment(config.fleet.region))) as client:
         found = client.call("rds", "describe_db_clusters", DBClusterIdentifier=config.name or FIRST)
         (described,) = found["DBClusters"]
-        if not described.get("HttpEndpointEnabled"):  # the default in strict mode
+        if not described.get("HttpEndpointEnabled"):  # the AWS API has created the cluster
             client.call("rds", "enable_http_endpoint", ResourceArn=described["DBClusterArn"])
         try:
             secret = client.call(

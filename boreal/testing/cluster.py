@@ -14,10 +14,10 @@ from boreal.client.control import connect
 from boreal.engines import POSTGRES, locales
 from boreal.errors import BadUsage
 from boreal.local import cluster
-from boreal.local.aws import set_like_aurora
 from boreal.local.command_lines import check_name
 from boreal.local.ports import free_ports
 from boreal.local.processes import LocalProcesses
+from boreal.model import like_aurora
 from boreal.model.capacity import CapacityRange
 from boreal.names import DEFAULT_TIER
 from boreal.operations import current, instances, lifecycle, logical_slots, rehearsal
@@ -44,7 +44,7 @@ class Cluster:
         engine: str | None = None,
         engine_version: str | None = None,
         locale: str | None = None,
-        like_aurora: bool = False,
+        like_aurora: bool | None = None,
         readers: int = 0,
         settings: Mapping[str, str] | None = None,
         capacity: str | None = None,
@@ -54,10 +54,9 @@ class Cluster:
         """Describe the cluster; it starts on entering the `with` block. `engine` is "postgres", the
         default, or "mysql". PostgreSQL's `engine_version` is "16", the default, "17", "18" or a
         build such as "18.6+postgis". MySQL's is "8.4", the default, "3" or a release of Aurora such
-        as "3.08.2". With the `locale` "en_US.UTF-8" it sorts text as Aurora does. `settings` are
-        the server's. With a `capacity` such as "0.5:16" its instances are serverless. With
-        `like_aurora` the cluster and its AWS API have Aurora's refusals and defaults, including its
-        locale.
+        as "3.08.2". The default `locale` is Aurora's, "en_US.UTF-8". `settings` are the
+        server's. With a `capacity` such as "0.5:16" its instances are serverless. The cluster has
+        Aurora's refusals and defaults, unless `like_aurora` is False.
 
         With `secondary_of`, which must be running by the start, it is a secondary of that cluster
         in `region`, and has its engine and mode. Without readers it is then headless.
@@ -228,12 +227,12 @@ class Cluster:
 
 
 def bring_up(options: UpOptions) -> None:
-    """Start a throwaway fleet. Its AWS API gets the mode of its first cluster."""
-    if options.like_aurora and not (options.locale or options.secondary_of):
+    """Start a throwaway fleet."""
+    is_like_aurora = like_aurora.of_new_fleet(os.environ, asked=options.like_aurora)
+    if is_like_aurora and not (options.locale or options.secondary_of):
         # Only for the warning about a missing locale, which nobody would see otherwise.
         locales.of_new_cluster(None, options.engine or POSTGRES, warnings.warn, like_aurora=True)
-    if lifecycle.bring_up(options).like_aurora:
-        set_like_aurora(options.data_dir, like_aurora=True)
+    lifecycle.bring_up(options)
 
 
 @contextmanager

@@ -2,33 +2,33 @@
 
 from __future__ import annotations
 
+import os
 from dataclasses import dataclass
-from pathlib import Path
 
 from boreal.engines import MYSQL, POSTGRES, locales, majors
 from boreal.engines.versions import chosen_major
 from boreal.errors import BadUsage
-from boreal.local import aws
-from boreal.local.cluster import ClusterConfig, where_option
-from boreal.model import aurora_versions
+from boreal.local.cluster import ClusterConfig
+from boreal.model import aurora_versions, like_aurora
 from boreal.names import ENGINE_TITLES
 from boreal.system.environment import own_conninfo
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Requirements:
-    """The engine, version, locale and mode that the tests require of their cluster. None and False
-    accept any.
+    """The engine, version, locale and mode that the tests require of their cluster. None accepts
+    any.
     """
 
     engine: str | None = None
     engine_version: str | None = None
     locale: str | None = None
-    like_aurora: bool = False
+    like_aurora: bool | None = None
 
     def accepts_default_fleet(self, first: ClusterConfig) -> bool:
         """Whether a running fleet that nobody has named may be used, given its first cluster."""
-        if self.engine_version or self.locale or self.like_aurora:
+        mode = like_aurora.of_new_fleet(os.environ, asked=self.like_aurora)
+        if self.engine_version or self.locale or mode != first.like_aurora:
             return False
         return self.engine in {None, first.engine}
 
@@ -45,22 +45,14 @@ class Requirements:
             found = f"has version {clone.aurora_version or aurora_versions.NEWEST} of Aurora MySQL"
             raise _mismatch(f"--boreal-engine-version is {asked}", found)
         if self.like_aurora and not clone.like_aurora:
-            raise _mismatch("--boreal-like-aurora is set", "was created without --like-aurora")
+            raise _mismatch("--boreal-like-aurora is set", "is not like Aurora")
+        if self.like_aurora is False and clone.like_aurora:
+            raise _mismatch("--boreal-no-like-aurora is set", "is like Aurora")
         if self.locale:
             found = _locale_of(clone) if clone.engine == POSTGRES else ""
             if _normalized(found) != _normalized(self.locale):
                 locales.check(self.locale, clone.engine)  # it has a remedy for a missing locale
                 raise _mismatch(f"--boreal-locale is {self.locale}", f"has {found}")
-
-    def check_aws_api(self, fleet: Path) -> None:
-        """Raise BadUsage if the tests require `like_aurora` and the fleet's AWS API does not have
-        that mode.
-        """
-        if self.like_aurora and not aws.is_like_aurora(fleet):
-            raise BadUsage(
-                "--boreal-like-aurora is set, but the fleet's AWS API is more lenient than AWS; "
-                f"run `boreal aws-env{where_option(fleet)} --like-aurora`"
-            )
 
 
 def _locale_of(clone: ClusterConfig) -> str:

@@ -114,7 +114,6 @@ class Run:
         name = urlsplit(dsn).path.removeprefix("/")
         (server,) = (x for x in self._servers.values() if with_database(x.clone.dsn, name) == dsn)
         if server.aws is None:
-            self._required.check_aws_api(server.clone.fleet.directory)
             server.aws = entries.serve_aws(self._workspace.directory, server.clone)
         return replace(server.aws, database=name)
 

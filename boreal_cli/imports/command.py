@@ -17,6 +17,8 @@ from boreal.migration.kinds import check_settings, checked_source
 from boreal.migration.record import Stage
 from boreal.migration.source import LiveSource, Method, Severity
 from boreal.model.capacity import CapacityRange
+from boreal.operations.clusters import mode_of_new
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal_cli.common import agrees
 from boreal_cli.imports import view
 from boreal_cli.summary import Terminal
@@ -44,7 +46,7 @@ class Command:
         capacity: CapacityRange | None = None,
         engine: str = "",
         engine_version: str | None = None,
-        like_aurora: bool = False,
+        like_aurora: bool | None = None,
         allow_untested: bool = False,
     ) -> None:
         """Check the source database and, unless `check_only`, import it.
@@ -52,12 +54,6 @@ class Command:
         A physical import that was begun earlier is resumed.
         """
         name = self.destination.name
-        if like_aurora and method is Method.PHYSICAL:
-            raise BadUsage(
-                "--like-aurora needs --method logical: a physical import keeps the source's files, "
-                "with objects that Aurora would refuse"
-            )
-        method = Method.LOGICAL if like_aurora else method
         if not check_only and method is not Method.LOGICAL and self.destination.is_physical():
             run.resume(self.destination, self.given, Terminal(err=self.as_json))
             self.status()
@@ -65,6 +61,7 @@ class Command:
         self.destination.check_available()
         if not check_only:
             self.destination.check_password()
+        like_aurora = mode_of_new(self.destination.place, ClusterSpec(like_aurora=like_aurora))
         # A dump's engine is not known yet, but only MySQL has such a version.
         engine = engine or (MYSQL if chosen_aurora_version(MYSQL, engine_version) else "")
         is_mysql = engine == MYSQL or self.given.lower().startswith(f"{MYSQL}://")

@@ -12,7 +12,15 @@ import click
 from boreal.client.durations import Timeout
 from boreal.model.capacity import CapacityRange
 from boreal_cli.capacity_options import capacity_option
-from boreal_cli.common import ListByDefault, cluster_option, data_dir_option, not_empty, place_of
+from boreal_cli.common import (
+    ListByDefault,
+    agrees,
+    cluster_option,
+    data_dir_option,
+    not_empty,
+    place_of,
+    restart_option,
+)
 from boreal_cli.table import room, show
 
 if TYPE_CHECKING:
@@ -94,6 +102,7 @@ def list_(data_dir: Path, as_json: bool) -> None:
     "repeat this option.",
 )
 @capacity_option(default="blue's range")
+@restart_option
 @_JSON
 def create(
     *,
@@ -102,12 +111,14 @@ def create(
     to: str,
     settings: tuple[str, ...],
     capacity: CapacityRange | None,
+    yes: bool,
     as_json: bool,
 ) -> None:
     """Create a green copy of a cluster and start replicating to it.
 
     The command clones the cluster, and upgrades the clone if you pass --to. If replication would
-    miss some of the cluster's changes, it refuses and gives the reason.
+    miss some of the cluster's changes, it refuses and gives the reason. It first turns on logical
+    replication or the binlog, as Aurora requires, and asks before it restarts the cluster for that.
 
     \b
     Examples:
@@ -115,12 +126,16 @@ def create(
     """
     import asyncio
 
+    from boreal.engines.required_parameters import for_blue_green
+    from boreal.operations.required_parameters import provide
     from boreal_cli import blue_green as deployments
     from boreal_cli.summary import Terminal
 
+    place, terminal = place_of(data_dir), Terminal(err=as_json)
+    asyncio.run(provide(place, for_blue_green, lambda text: yes or agrees(text), terminal))
     options = deployments.Green(name=green, to=to, settings=settings, capacity=capacity)
     with deployments.explaining_interrupts():
-        entry = asyncio.run(deployments.create(place_of(data_dir), options, Terminal(err=as_json)))
+        entry = asyncio.run(deployments.create(place, options, terminal))
     name = entry.spec.blue_green.green.name
     text = f"{name} follows {entry.spec.name}. `boreal blue-green switchover` lets it take over"
     _report(entry, text, as_json=as_json)

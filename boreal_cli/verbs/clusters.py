@@ -172,7 +172,7 @@ def create(
     engine: str,
     engine_version: str | None,
     locale: str | None,
-    like_aurora: bool,
+    like_aurora: bool | None,
     settings: tuple[str, ...],
 ) -> None:
     """Create another cluster in the fleet, with an empty database.
@@ -195,7 +195,9 @@ def create(
     from boreal_cli.summary import Terminal
 
     spec, place = new_spec(name, "", None), place_of(data_dir)
-    spec.encrypted, spec.engine, spec.like_aurora = encrypt, engine, like_aurora
+    spec.encrypted, spec.engine = encrypt, engine
+    if like_aurora is not None:
+        spec.like_aurora = like_aurora
     spec.major, spec.locale = chosen_major(engine, engine_version), locale or ""
     ask_for_build(spec, engine_version)
     ask_for_aurora_version(spec, chosen_aurora_version(engine, engine_version))

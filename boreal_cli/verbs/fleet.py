@@ -49,14 +49,15 @@ version_option = click.option(
 locale_option = click.option(
     "--locale",
     metavar="NAME",
-    help="Sort text by this locale in a new PostgreSQL cluster. Aurora uses en_US.UTF-8.  "
-    "[default: C.UTF-8, or Aurora's with --like-aurora]",
+    help="Sort text by this locale in a new PostgreSQL cluster.  "
+    "[default: Aurora's en_US.UTF-8; C.UTF-8 with --no-like-aurora]",
 )
 like_aurora_option = click.option(
-    "--like-aurora",
-    is_flag=True,
-    help="Create the cluster with Aurora's defaults, and make it refuse what Aurora refuses. A "
-    "cluster keeps the mode that it was created with. See docs/differences.md.",
+    "--like-aurora/--no-like-aurora",
+    default=None,
+    help="Choose whether a new cluster refuses what Aurora refuses and has Aurora's defaults, or "
+    "only logs such statements. See docs/differences.md.  [default: as last given to `boreal up`, "
+    "initially --like-aurora]",
 )
 init_option = click.option(
     "--init",
@@ -270,7 +271,7 @@ def up(
     engine: str | None,
     engine_version: str | None,
     locale: str | None,
-    like_aurora: bool,
+    like_aurora: bool | None,
     init: Path | None,
     region: str | None,
     secondary_of: Path | None,
@@ -397,7 +398,7 @@ def _start_other(
     engine: str | None,
     capacity: CapacityRange | None,
     *,
-    like_aurora: bool,
+    like_aurora: bool | None,
 ) -> None:
     import asyncio
 
@@ -408,7 +409,7 @@ def _start_other(
 
     config = cluster.load(directory(data_dir, name))
     engine_of(engine, config)
-    mode_of(config, like_aurora=like_aurora)
+    mode_of(config, Terminal(), asked=like_aurora)
     if capacity:
         asyncio.run(set_capacity(config, capacity))
     config = start(config, Terminal(), is_new=False)

@@ -113,7 +113,7 @@ def import_(
     method: str,
     engine: str | None,
     engine_version: str | None,
-    like_aurora: bool,
+    like_aurora: bool | None,
     allow_untested: bool,
     check: bool,
     verify: bool,

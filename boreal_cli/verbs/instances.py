@@ -83,6 +83,9 @@ def failover(data_dir: Path, target: str) -> None:
     reader with the lowest tier, and among those the one that has replayed the most WAL. See
     docs/failover.md.
 
+    The usual endpoints hide most of a failover from clients. To see how your application would fare
+    on Aurora, use `boreal rehearse`.
+
     \b
     Examples:
       boreal failover

@@ -98,7 +98,7 @@ def serve(
     engine: str | None,
     engine_version: str | None,
     locale: str | None,
-    like_aurora: bool,
+    like_aurora: bool | None,
     init: Path | None,
     region: str | None,
     readers: int | None,
@@ -120,7 +120,7 @@ def serve(
     Every option can also be set by an environment variable: for example, --aws-port by
     $BOREAL_AWS_PORT. The master password is random unless you set $BOREAL_MASTER_PASSWORD. The AWS
     access key is random unless you set $BOREAL_ACCESS_KEY_ID and $BOREAL_SECRET_ACCESS_KEY.
-    --like-aurora also applies to the AWS API, as in `boreal aws-env`. See docs/one-container.md.
+    See docs/one-container.md.
 
     \b
     Examples:

@@ -10,7 +10,7 @@ import click
 from boreal.errors import BadUsage
 from boreal.local.cluster import ClusterConfig
 from boreal.names import FIRST
-from boreal_cli.common import Verbs, data_dir_option, not_empty, place_of
+from boreal_cli.common import Verbs, agrees, data_dir_option, not_empty, place_of, restart_option
 
 _NAME = click.argument("name", required=False, callback=not_empty)
 _NO_WAIT = click.option(
@@ -72,6 +72,7 @@ def integration() -> None:
     help="Allow an encrypted cluster to be replicated, although the target is not encrypted.",
 )
 @_NO_WAIT
+@restart_option
 def create(
     data_dir: Path,
     *,
@@ -82,12 +83,14 @@ def create(
     target: str | None,
     allow_unencrypted: bool,
     no_wait: bool,
+    yes: bool,
 ) -> None:
     """Create an integration, which copies a cluster's tables and then replicates their changes.
 
     NAME is the name of the integration and of its database in the warehouse. The default is the
     cluster's name. If a table cannot be replicated, the command lists it with the reason, and still
-    succeeds.
+    succeeds. It first sets the parameters that Aurora requires of a source, and asks before it
+    restarts the cluster for them.
 
     \b
     Examples:
@@ -98,6 +101,11 @@ def create(
         raise BadUsage("give --database or --filter, not both: a filter names its databases")
     if "" in databases:
         raise click.BadParameter("it is empty; give a name", param_hint="--database")
+    import asyncio
+
+    from boreal.engines.required_parameters import for_integration
+    from boreal.operations.required_parameters import provide
+    from boreal_cli.summary import Terminal
     from boreal_cli.zero_etl import integrations
     from boreal_cli.zero_etl.session import connected
 
@@ -111,6 +119,9 @@ def create(
         allow_unencrypted=allow_unencrypted,
     )
     with connected(place) as session:
+        asyncio.run(
+            provide(place, for_integration, lambda x: yes or agrees(x), Terminal(), request.cluster)
+        )
         integrations.create(session, request, wait=not no_wait)
 
 

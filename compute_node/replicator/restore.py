@@ -62,9 +62,7 @@ def _check_fit(spec: catalog_pb2.ClusterSpec, backup: BackupReader) -> None:
     if backup.record.master_key and not spec.encrypted:
         raise BadUsage(f"the backup of {source.name} is encrypted, so {spec.name} must be too")
     if spec.like_aurora and not source.like_aurora:
-        raise BadUsage(
-            f"{source.name} was created without --like-aurora, and a restore keeps its mode"
-        )
+        raise BadUsage(f"{source.name} is not like Aurora, and a restore keeps its mode")
 
 
 def bundles_to_store(ends: Sequence[Lsn]) -> list[Lsn]:

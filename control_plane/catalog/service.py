@@ -14,6 +14,7 @@ from boreal.client.capacity import add_instance
 from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.engines.versions import ask_for_build
 from boreal.errors import BadUsage, NotNow
+from boreal.model import like_aurora
 from boreal.names import FIRST
 from boreal.rpc.generated import catalog_pb2, catalog_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec, Origin
@@ -148,7 +149,6 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             raise NotNow(f"the instances of {before.name} are being imported; {entry.error}")
         if (request.uid, request.generation) != (before.uid, before.generation):
             raise NotNow(f"the cluster {before.name} was changed meanwhile; read it again")
-        request.like_aurora |= before.like_aurora  # a client of 1.1 does not know the field
         if request.power == ClusterSpec.PAUSED != before.power:
             self._check_pause(entry)
         if request.power == ClusterSpec.STOPPED != before.power:
@@ -287,7 +287,6 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             linked_regions=self._regions.linked,
             builds=self.builds.known,
             archive_url=self.catalog.first.state.current.archive_url,
-            knows_like_aurora=True,
         )
 
     async def await_dropped(self, entry: Entry) -> None:
@@ -305,7 +304,11 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         spec.engine = validation.engine_of(request, source)
         spec.major = validation.major_of(spec, source)
         self.builds.check_major(spec)
-        spec.like_aurora = validation.mode_of(spec, source)
+        spec.like_aurora = (
+            validation.inherited_mode(spec, source)
+            if source
+            else like_aurora.of_new_cluster(spec, self.catalog.get(FIRST).spec.fleet)
+        )
         spec.locale = validation.locale_of(spec)
         spec = self._completed(spec, None)
         if not source:

@@ -182,17 +182,17 @@ def locale_of(spec: ClusterSpec) -> str:
     return locales.of_new_cluster("", spec.engine, _log.warning, like_aurora=spec.like_aurora)
 
 
-def mode_of(spec: ClusterSpec, source: ClusterSpec | None) -> bool:
-    """Return whether a new entry has `like_aurora`, which it inherits from any `source`.
+def inherited_mode(spec: ClusterSpec, source: ClusterSpec) -> bool:
+    """Return whether a new copy of `source` has `like_aurora`.
 
     Raises BadUsage if `spec` asks for the mode and its source lacks it.
     """
-    if source and spec.like_aurora and not source.like_aurora:
+    if spec.like_aurora and not source.like_aurora:
         raise BadUsage(
-            f"{source.name} was created without --like-aurora, and its clones and snapshots keep "
-            "its mode; create an empty cluster"
+            f"{source.name} is not like Aurora, and its clones and snapshots keep its mode; create "
+            "an empty cluster"
         )
-    return (source or spec).like_aurora
+    return source.like_aurora
 
 
 def check_catalog_size(listing_bytes: int, spec: ClusterSpec, before: ClusterSpec | None) -> None:

@@ -99,7 +99,7 @@ _STEPS: Final = (
     "",
     # Likewise: a former major version has its last build, and specs have `like_aurora`.
     "",
-    # Likewise: there are events for lost storage nodes and write quorums, and password salts.
+    # Likewise: events for lost storage nodes and write quorums, password salts, `no_like_aurora`.
     "",
 )
 """The SQL migrations, from each schema version to the next. A new store runs them too, so that all

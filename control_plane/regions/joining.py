@@ -15,7 +15,7 @@ from boreal.rpc.generated.catalog_pb2 import CatalogQuery, ClusterSpec
 from boreal.rpc.generated.region_messages_pb2 import Join, Joined, RegionRequest
 from control_plane import wire
 from control_plane.catalog.store import Catalog
-from control_plane.catalog.validation import mode_of
+from control_plane.catalog.validation import inherited_mode
 from control_plane.cluster.events import EventKind
 from control_plane.cluster.membership import Stage
 from control_plane.regions import records, transitions
@@ -102,7 +102,7 @@ class Joining:
         if spec.engine not in {"", source.spec.engine}:
             raise BadUsage(f"{origin.source} has the engine {source.spec.engine}, as its copies do")
         origin.source_uid, spec.engine = source.spec.uid, source.spec.engine
-        spec.major, spec.like_aurora = source.spec.major, mode_of(spec, source.spec)
+        spec.major, spec.like_aurora = source.spec.major, inherited_mode(spec, source.spec)
         ask_for_aurora_version(spec, aurora_version_of(source.spec))
         complete_salt(spec, [source.spec])
         spec.encrypted |= source.state.encrypted
@@ -126,8 +126,8 @@ class Joining:
             )
         if spec.like_aurora and not record.like_aurora:
             raise BadUsage(
-                f"the primary of {display_name(record)} was created without --like-aurora, and a "
-                "secondary has its mode. Create this region again without BOREAL_LIKE_AURORA"
+                f"the primary of {display_name(record)} is not like Aurora, and a secondary has "
+                "its mode. Create this region again without BOREAL_LIKE_AURORA=1"
             )
         if (member := self._members.find(record.uid, region)) is not None:
             raise BadUsage(

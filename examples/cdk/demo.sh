@@ -19,7 +19,7 @@ python3 -m venv --without-pip "$work/venv" # MiniStack needs an older botocore t
 python3 -m uv pip install --quiet --python "$work/venv" --requirements requirements.txt
 
 boreal up --port "${SQL_PORT:-54420}" >/dev/null
-variables=$(boreal aws-env --strict --others "http://127.0.0.1:${EMULATOR_PORT:-4566}")
+variables=$(boreal aws-env --others "http://127.0.0.1:${EMULATOR_PORT:-4566}")
 unset AWS_PROFILE AWS_SESSION_TOKEN && eval "$variables"
 mkdir -m 1777 "$work/tmp"
 TMPDIR=$work/tmp LOG_LEVEL=WARNING "$work/venv/bin/python" adapter/emulator.py &

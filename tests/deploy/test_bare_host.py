@@ -12,7 +12,6 @@ import shutil
 import subprocess
 from urllib.parse import urlsplit
 
-import psycopg
 import pytest
 from botocore.exceptions import ClientError
 
@@ -62,7 +61,7 @@ def published_hosts(prefix):
 
 @pytest.fixture(scope="class")
 def stack(image):
-    with composed_cluster(image, system="Darwin", BOREAL_LIKE_AURORA="1") as running:
+    with composed_cluster(image, system="Darwin", BOREAL_LIKE_AURORA="0") as running:
         yield running
         rehearsal = ("run", "--detach", "--no-deps", f"--name={running.prefix}rehearsal")
         command = [*compose(), f"--file={DEPLOY}/docker-compose.yml", *rehearsal, "endpoints"]
@@ -91,10 +90,9 @@ class TestOnMacos:
     def test_a_second_start_recreates_nothing(self, stack):
         listing = ("ps", "--quiet", f"--filter=name={stack.prefix}")
         before = docker(*listing)
-        run_commands(stack, example("BOREAL_LIKE_AURORA=1"))
+        run_commands(stack, example("BOREAL_LIKE_AURORA=0"))
         assert docker(*listing) == before
-        with pytest.raises(psycopg.errors.InsufficientPrivilege, match="like-aurora"):
-            stack.query("create role streamer replication")
+        assert stack.query("show boreal.like_aurora") == [("off",)]
 
     def test_the_aws_api_offers_no_other_address(self, stack):
         rds = stack.account().client("rds")

@@ -173,7 +173,7 @@ def test_in_a_region_every_cluster_has_a_global_endpoint(in_region):
             kubernetes_validate.validate(each, "1.35", strict=True)
 
 
-def test_the_like_aurora_component_reaches_the_control_plane_and_the_aws_api(kind_overlay):
-    pods = render_with(kind_overlay, "like-aurora").pods
-    told = {pod.component for pod in pods if pod.environment.get("BOREAL_LIKE_AURORA")}
-    assert told == {"control", "aws"}
+def test_the_opt_out_reaches_the_control_plane(kind_overlay):
+    pods = render_with(kind_overlay, "no-like-aurora").pods
+    told = {pod.component for pod in pods if pod.environment.get("BOREAL_LIKE_AURORA") == "0"}
+    assert told == {"control"}

@@ -118,7 +118,7 @@ class Run(ExitStack):
     def mode(self):
         """The options that give a new cluster the run's mode."""
         version = [f"--engine-version={VERSION_3}"] if self.engine == MYSQL else []
-        return ["--like-aurora", *version] if self.like_aurora else []
+        return ["--like-aurora", *version] if self.like_aurora else ["--no-like-aurora"]
 
     def new_name(self):
         return f"app{next(self._names)}"

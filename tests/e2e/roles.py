@@ -6,6 +6,7 @@ import asyncio
 from typing import Any
 
 from boreal.client.control import connect, if_reachable
+from boreal.engines.postgres.wal_positions import FLUSH_LSN, REPLAY_LSN
 from boreal.rpc.generated import compute_pb2, control_pb2
 from tests.e2e.local import LocalCluster
 from tests.support.waiting import until
@@ -39,8 +40,8 @@ def settled(cluster: LocalCluster) -> control_pb2.ClusterStatus:
 
 def await_replay(cluster: LocalCluster, *names: str) -> None:
     """Return once the named instances, or all readers, show what is committed by now."""
-    ((lsn,),) = cluster.query("select pg_current_wal_flush_lsn()::text")
-    question = f"select not pg_is_in_recovery() or pg_last_wal_replay_lsn() >= '{lsn}'"
+    ((lsn,),) = cluster.query(f"select {FLUSH_LSN}::text")
+    question = f"select not pg_is_in_recovery() or {REPLAY_LSN} >= '{lsn}'"
     for name in names or cluster.reader_names():
         await_answer(cluster, question, [(True,)], cluster.dsn_of(name))
 

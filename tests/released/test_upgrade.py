@@ -187,9 +187,6 @@ def upgraded(request, tmp_path_factory):
         early = fill_databases(old)
         fill_aws(old)
         before = answers(old)
-        for command in (("aws-env",), ("create", "strict")):
-            said = LocalCluster(directory).boreal(*command, "--like-aurora", check=False)
-            assert "would ignore --like-aurora" in " ".join(said.split())
         old.boreal("down")
         copy = shutil.copytree(scratch / "archive", scratch / "copy")
         main = LocalCluster(directory)

@@ -19,7 +19,7 @@ from tests.support.waiting import until
 @pytest.fixture(scope="module")
 def fleet(postgres):
     postgres.query("create table sales (id int primary key); insert into sales values (1), (2)")
-    run(postgres, "integration create")
+    run(postgres, "integration create", "--yes")
     return postgres
 
 
@@ -70,7 +70,6 @@ def test_cloudwatch_collects_metrics(client):
 
 def test_the_data_api_runs_a_statement_and_counts_it(client, fleet, mysql):
     (main,) = client("rds").describe_db_clusters(DBClusterIdentifier="main")["DBClusters"]
-    client("rds").enable_http_endpoint(ResourceArn=main["DBClusterArn"])
     login = json.dumps({"username": main["MasterUsername"], "password": fleet.config.password})
     secret = client("secretsmanager").create_secret(Name="login", SecretString=login)
     before = statements_through_aws(fleet.directory)

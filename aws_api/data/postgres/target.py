@@ -21,12 +21,15 @@ from aws_api.data.results import wants_metadata, with_rows
 class PostgresSession(Connection):
     """A Data API session on PostgreSQL."""
 
+    strict = True
+    """Whether a string parameter without a type hint is text, as on AWS."""
+
     async def execute(self, call: Call) -> Response:
         """Run an ExecuteStatement call.
 
         If the response is refused, the statement has still taken effect, as on AWS.
         """
-        (query,) = _queries(call)
+        (query,) = _queries(call, strict=self.strict)
         with _explained():
             outcome = await self.run(await self.prepare(query), call.limits.response_bytes)
             if (columns := outcome.columns) is None:
@@ -44,7 +47,7 @@ class PostgresSession(Connection):
 
         Consecutive parameter sets with the same types share a prepared statement.
         """
-        queries, begins = _queries(call), not self.is_in_transaction
+        queries, begins = _queries(call, strict=self.strict), not self.is_in_transaction
         prepared: Query | None = None
         kinds: tuple[int, ...] | None = None
         with _explained():
@@ -75,17 +78,20 @@ class PostgresTarget:
 
     dsn: str = field(repr=False)
     name: str
+    strict: bool
 
     async def connect(self) -> PostgresSession:
         """Open a session. Raises AwsError."""
         try:
-            return await PostgresSession.connect(self.dsn)
+            session = await PostgresSession.connect(self.dsn)
         except psycopg.Error as error:
             raise unreachable(error) from error
+        session.strict = self.strict
+        return session
 
 
-def _queries(call: Call) -> list[Query]:
-    values = [values_by_name(each, strict=call.strict) for each in call.sets]
+def _queries(call: Call, *, strict: bool) -> list[Query]:
+    values = [values_by_name(each, strict=strict) for each in call.sets]
     statement = parse(call.sql, given={name for each in values for name in each})
     return [bind(statement, each) for each in values]
 

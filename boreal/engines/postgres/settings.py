@@ -109,7 +109,7 @@ _RESERVED: Mapping[str, str] = MappingProxyType(
         **dict.fromkeys(("archive_mode", "archive_command", "archive_library"), _WAL),
         **dict.fromkeys(("archive_cleanup_command", "archive_timeout"), _WAL),
         **dict.fromkeys(("wal_keep_size", "wal_compression"), _WAL),
-        "wal_level": f"it is logical, or with --like-aurora follows {LOGICAL_REPLICATION}",
+        "wal_level": f"it follows {LOGICAL_REPLICATION}, or with --no-like-aurora is logical",
         "wal_consistency_checking": _WAL,
         **dict.fromkeys(("synchronous_standby_names", "wal_sender_timeout"), _COMMITS),
         **dict.fromkeys(("config_file", "data_directory", "hba_file", "ident_file"), _PATHS),

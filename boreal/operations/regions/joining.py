@@ -81,10 +81,10 @@ def _check_options(options: UpOptions, other: ClusterConfig, region: str) -> Non
             f"a secondary has its primary's engine, {ENGINE_TITLES[other.engine]}; leave out "
             "--engine"
         )
-    if options.like_aurora and not other.like_aurora:
+    if options.like_aurora not in {None, other.like_aurora}:
         raise BadUsage(
-            "a secondary has its primary's mode, and that was created without --like-aurora; leave "
-            "it out, or create the primary again with it"
+            "a secondary has its primary's mode; leave out --like-aurora and --no-like-aurora, or "
+            "create the primary again"
         )
     links.check_secure(other)
     if options.settings:

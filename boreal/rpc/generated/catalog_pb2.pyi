@@ -54,14 +54,11 @@ class CatalogListing(_message.Message):
     LINKED_REGIONS_FIELD_NUMBER: _builtins.int
     BUILDS_FIELD_NUMBER: _builtins.int
     ARCHIVE_URL_FIELD_NUMBER: _builtins.int
-    KNOWS_LIKE_AURORA_FIELD_NUMBER: _builtins.int
     runtime: _builtins.str
     """local, docker or kubernetes; empty: instances are started from outside"""
     region: _builtins.str
     archive_url: _builtins.str
     """as in ReplicatorHeartbeatRequest"""
-    knows_like_aurora: _builtins.bool
-    """false from an earlier release, which would ignore that mode"""
     @_builtins.property
     def entries(self) -> _containers.RepeatedCompositeFieldContainer[Global___CatalogEntry]: ...
     @_builtins.property
@@ -81,11 +78,10 @@ class CatalogListing(_message.Message):
         linked_regions: _abc.Iterable[_builtins.str] | None = ...,
         builds: _abc.Iterable[Global___EngineBuild] | None = ...,
         archive_url: _builtins.str = ...,
-        knows_like_aurora: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive_url", b"archive_url", "builds", b"builds", "entries", b"entries", "knows_like_aurora", b"knows_like_aurora", "linked_regions", b"linked_regions", "region", b"region", "runtime", b"runtime"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive_url", b"archive_url", "builds", b"builds", "entries", b"entries", "linked_regions", b"linked_regions", "region", b"region", "runtime", b"runtime"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -596,7 +592,7 @@ class ClusterSpec(_message.Message):
     """of an empty database of PostgreSQL; empty: C.UTF-8"""
     like_aurora: _builtins.bool
     """It has Aurora's refusals and defaults (boreal.engines.differences). A clone, a snapshot and a
-    restore have their source's value.
+    restore have their source's value. Unset in another new one: see FleetSpec.no_like_aurora.
     """
     power: Global___ClusterSpec.Power.ValueType
     pause_after_s: _builtins.int
@@ -698,7 +694,7 @@ class ClusterSpec(_message.Message):
         engine: _builtins.str = ...,
         major: _builtins.int = ...,
         locale: _builtins.str = ...,
-        like_aurora: _builtins.bool = ...,
+        like_aurora: _builtins.bool | None = ...,
         power: Global___ClusterSpec.Power.ValueType = ...,
         pause_after_s: _builtins.int = ...,
         instances: _abc.Iterable[Global___InstanceSpec] | None = ...,
@@ -724,11 +720,13 @@ class ClusterSpec(_message.Message):
         fleet: Global___FleetSpec | None = ...,
         quotas: Global___Quotas | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["blue_green", b"blue_green", "build", b"build", "capacity", b"capacity", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "incoming", b"incoming", "origin", b"origin", "quotas", b"quotas", "upgrade", b"upgrade"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_like_aurora", b"_like_aurora", "blue_green", b"blue_green", "build", b"build", "capacity", b"capacity", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "incoming", b"incoming", "like_aurora", b"like_aurora", "origin", b"origin", "quotas", b"quotas", "upgrade", b"upgrade"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "auto_minor_upgrade", b"auto_minor_upgrade", "backtrack_window_s", b"backtrack_window_s", "backup_retention_days", b"backup_retention_days", "blue_green", b"blue_green", "build", b"build", "capacity", b"capacity", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "engine", b"engine", "failed_builds", b"failed_builds", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "fleet_installation", b"fleet_installation", "former_majors", b"former_majors", "generation", b"generation", "green_of", b"green_of", "incoming", b"incoming", "instances", b"instances", "integrations", b"integrations", "like_aurora", b"like_aurora", "locale", b"locale", "maintenance_window", b"maintenance_window", "major", b"major", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "pending", b"pending", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "quotas", b"quotas", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid", "upgrade", b"upgrade"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_like_aurora", b"_like_aurora", "attributes", b"attributes", "auto_minor_upgrade", b"auto_minor_upgrade", "backtrack_window_s", b"backtrack_window_s", "backup_retention_days", b"backup_retention_days", "blue_green", b"blue_green", "build", b"build", "capacity", b"capacity", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "engine", b"engine", "failed_builds", b"failed_builds", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "fleet_installation", b"fleet_installation", "former_majors", b"former_majors", "generation", b"generation", "green_of", b"green_of", "incoming", b"incoming", "instances", b"instances", "integrations", b"integrations", "like_aurora", b"like_aurora", "locale", b"locale", "maintenance_window", b"maintenance_window", "major", b"major", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "pending", b"pending", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "quotas", b"quotas", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid", "upgrade", b"upgrade"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__like_aurora: _TypeAlias = _typing.Literal["like_aurora"]  # noqa: Y015
+    _WhichOneofArgType__like_aurora: _TypeAlias = _typing.Literal["_like_aurora", b"_like_aurora"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__like_aurora) -> _WhichOneofReturnType__like_aurora | None: ...
 
 Global___ClusterSpec: _TypeAlias = ClusterSpec  # noqa: Y015
 
@@ -740,10 +738,13 @@ class FleetSpec(_message.Message):
 
     QUOTAS_FIELD_NUMBER: _builtins.int
     DEFAULT_RETENTION_DAYS_FIELD_NUMBER: _builtins.int
+    NO_LIKE_AURORA_FIELD_NUMBER: _builtins.int
     default_retention_days: _builtins.int
     """The backup_retention_days that `boreal` gives to a cluster that it creates, imports or
     restores. Unset: 7 if the fleet has an archive URL, else 0.
     """
+    no_like_aurora: _builtins.bool
+    """New clusters lack `like_aurora` unless they ask for it, and the RDS API takes any page size."""
     @_builtins.property
     def quotas(self) -> Global___Quotas: ...
     def __init__(
@@ -751,10 +752,11 @@ class FleetSpec(_message.Message):
         *,
         quotas: Global___Quotas | None = ...,
         default_retention_days: _builtins.int | None = ...,
+        no_like_aurora: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_default_retention_days", b"_default_retention_days", "default_retention_days", b"default_retention_days", "quotas", b"quotas"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_default_retention_days", b"_default_retention_days", "default_retention_days", b"default_retention_days", "quotas", b"quotas"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_default_retention_days", b"_default_retention_days", "default_retention_days", b"default_retention_days", "no_like_aurora", b"no_like_aurora", "quotas", b"quotas"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__default_retention_days: _TypeAlias = _typing.Literal["default_retention_days"]  # noqa: Y015
     _WhichOneofArgType__default_retention_days: _TypeAlias = _typing.Literal["_default_retention_days", b"_default_retention_days"]  # noqa: Y015

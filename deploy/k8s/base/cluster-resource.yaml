@@ -64,8 +64,8 @@ spec:
                       message: the field `engine` cannot be changed; create another cluster
                 likeAurora:
                   description: >-
-                    Gives a new cluster Aurora's refusals and defaults. A clone or a restore has the
-                    mode of its source, and with true it is refused if the source lacks the mode.
+                    With false, a new cluster lacks Aurora's refusals and defaults. A clone or a restore
+                    has the mode of its source, and with true it is refused if the source lacks them.
                   type: boolean
                   x-kubernetes-validations:
                     - rule: self == oldSelf

@@ -19,6 +19,7 @@ from urllib.request import urlopen
 import psycopg
 import pytest
 
+from boreal.engines.postgres.wal_positions import FLUSH_LSN, REPLAY_LSN
 from boreal.local.command_lines import command_line
 from boreal.local.processes import LocalProcesses
 from compute_node.config import ADMIN
@@ -69,11 +70,11 @@ def value(session, query):
 
 def replay(writer, reader):
     value(writer, "select pg_logical_emit_message(true, 'flush', '')")  # its commit flushes
-    lsn = value(writer, "select pg_current_wal_flush_lsn()")
+    lsn = value(writer, f"select {FLUSH_LSN}")
 
     def replayed():
         try:
-            return value(reader, f"select pg_last_wal_replay_lsn() >= '{lsn}'")
+            return value(reader, f"select {REPLAY_LSN} >= '{lsn}'")
         except psycopg.errors.SerializationFailure:  # this query can conflict with recovery too
             return False
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 
+from boreal.engines.postgres.wal_positions import FLUSH_LSN, REPLAY_LSN
 from tests.e2e.roles import settled
 from tests.e2e.verifying import repeating, verify
 from tests.support.waiting import until
@@ -30,8 +31,8 @@ def shows_outdated_page(cluster, reader):
     cluster.query("checkpoint")
     page = (cluster.pgdata(cluster.writer_name()) / path).read_bytes()
     cluster.query("update outdated set n = 2")
-    ((lsn,),) = cluster.query("select pg_current_wal_flush_lsn()")
-    replayed = f"select pg_last_wal_replay_lsn() >= '{lsn}'"
+    ((lsn,),) = cluster.query(f"select {FLUSH_LSN}")
+    replayed = f"select {REPLAY_LSN} >= '{lsn}'"
     until(lambda: cluster.query(replayed, cluster.dsn_of(reader)) == [(True,)], "the replay")
     with (cluster.pgdata(reader) / path).open("r+b") as file:
         file.write(page)

@@ -167,7 +167,7 @@ def test_a_restore_has_the_mode_of_its_backup_whatever_the_client_asks(fleet, so
     spec.like_aurora = True
     fleet.catalog(lambda catalog: catalog.create(spec))
     until(lambda: state_of(fleet, refused).restore.failed, "the restore to fail")
-    assert "created without --like-aurora" in state_of(fleet, refused).restore.error
+    assert "is not like Aurora" in state_of(fleet, refused).restore.error
 
 
 @pytest.mark.long

@@ -10,6 +10,7 @@ import re
 
 import pytest
 
+from boreal.engines.postgres.wal_positions import FLUSH_LSN
 from lab.faults.clock import WallClock
 from tests.e2e.backups.helpers import (
     archive_directory,
@@ -76,7 +77,7 @@ def test_the_times_around_a_backtrack_under_a_slow_clock():
         clock, total = WallClock(outside / "clock"), "select sum(n) from t"
         with clock.for_children(), local_cluster("--readers=0") as fleet:
             fleet.query("create table t (n int)")
-            ((empty,),) = fleet.query("select pg_current_wal_lsn()::text")
+            ((empty,),) = fleet.query(f"select {FLUSH_LSN}::text")
             before, uncertain = insert(1), insert(2)
             clock.shift(-3600)
             fleet.boreal("backtrack", f"--to={empty}")

@@ -216,7 +216,7 @@ def test_a_custom_endpoint_leads_to_its_members(rds, app, dsn, ask):
         until(lambda: not ask("select 1", host=host), "the endpoints to learn of the deletion")
 
 
-def test_the_data_api_and_strict_mode(cluster, account, rds, app, ask):
+def test_the_data_api_infers_types_unless_like_aurora(account, app, ask):
     ask("create table orders (id int, total numeric, created_at timestamptz default now())")
     ask("insert into orders values (1, 12.50), (2, 7)")
     data = account.client("rds-data")
@@ -230,17 +230,6 @@ def test_the_data_api_and_strict_mode(cluster, account, rds, app, ask):
         [{"longValue": 1}, {"stringValue": "12.50"}],
         [{"longValue": 2}, {"stringValue": "7"}],
     ]
-    cluster.boreal("aws-env", "--strict")
-    try:
-        with pytest.raises(data.exceptions.HttpEndpointNotEnabledException):
-            data.execute_statement(**statement)
-        rds.enable_http_endpoint(ResourceArn=statement["resourceArn"])
-        with pytest.raises(data.exceptions.DatabaseErrorException, match="operator does not"):
-            data.execute_statement(**statement)
-        cluster.boreal("aws-env", "--like-aurora")
-        assert "includes --strict" in cluster.boreal("aws-env", "--no-strict", check=False)
-    finally:
-        cluster.boreal("aws-env", "--no-like-aurora", "--no-strict")
 
 
 def test_a_parameter_group_changes_the_real_settings(rds, ask):

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from boreal.engines.postgres.wal_positions import FLUSH_LSN
 from boreal.local.cluster import directory_of
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.clones import clone, names, volumes
@@ -66,7 +67,7 @@ def check_own_settings_and_past(cluster: LocalCluster, dev: LocalCluster) -> Non
     boreal("settings", "work_mem=7MB")
     until(lambda: dev.query("show work_mem") == [("7MB",)], "it to be in force")
     assert cluster.query("show work_mem") == [("5MB",)]
-    lsn = dev.query("select pg_current_wal_flush_lsn()::text")[0][0]
+    lsn = dev.query(f"select {FLUSH_LSN}::text")[0][0]
     dev.query("drop table kept")
     assert "the cluster is as it was" in boreal("backtrack", f"--to={lsn}")
     assert dev.query("select n from kept") == [(1,)]

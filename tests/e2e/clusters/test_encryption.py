@@ -31,12 +31,13 @@ from tests.support.ports import free_ports
 from tests.support.waiting import until
 
 WORD = "zebrafinch"
+OPTIONS = ("--postgres=bundled", "--setting=max_prepared_transactions=1")
 _STORED_BYTES = 192 * 1024
 
 
 @pytest.fixture(scope="module")
 def encrypted() -> Iterator[LocalCluster]:
-    with local_cluster("--encrypt", "--postgres=bundled") as cluster:
+    with local_cluster("--encrypt", *OPTIONS) as cluster:
         write_words(cluster)
         yield cluster
 
@@ -80,7 +81,7 @@ def readable(cluster: LocalCluster, *nodes: str) -> set[str]:
 @pytest.mark.long
 def test_a_plain_cluster_can_be_read_on_its_disks() -> None:
     """Else the next test could not fail. Its fleet is as new as the encrypted one."""
-    with local_cluster("--postgres=bundled") as cluster:
+    with local_cluster(*OPTIONS) as cluster:
         write_words(cluster)
         until(lambda: pages_are_stored(cluster), "pages to be stored")
         assert not cluster.config.fleet.encrypted

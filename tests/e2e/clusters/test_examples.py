@@ -12,11 +12,12 @@ from pathlib import Path
 import pytest
 
 from boreal.local.ports import free_ports
+from tests.e2e.local import local_cluster
 from tests.support.examples import copied
 from tests.support.opentofu import opentofu
 from tests.support.services import needs
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.long, pytest.mark.like_aurora, pytest.mark.timeout(1800)]
 
 
 def output_of(example, *command, **variables):
@@ -62,9 +63,15 @@ def test_failover():
     assert re.search(".*".join(steps), output, re.DOTALL), output
 
 
+@pytest.fixture
+def cluster():
+    with local_cluster() as running:
+        yield running
+
+
 @pytest.mark.expects("failover")  # the writer may be destroyed first
 def test_terraform(cluster, tmp_path):
-    exports = cluster.boreal("aws-env", "--strict")
+    exports = cluster.boreal("aws-env")
     with copied("terraform") as files, opentofu(files / "main.tf", exports, tmp_path) as tofu:
         tofu("apply", "-auto-approve")
         tofu("plan", "-detailed-exitcode")
@@ -73,4 +80,3 @@ def test_terraform(cluster, tmp_path):
         assert cluster.query(shown, readers) == [(True, "on")]
         tofu("destroy", "-auto-approve")
     assert "orders" not in cluster.boreal("clusters")
-    cluster.boreal("aws-env", "--no-strict")

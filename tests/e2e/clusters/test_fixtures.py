@@ -155,9 +155,8 @@ def test_a_throwaway_fleet_has_the_chosen_version_and_locale(tmp_path, temporary
     assert "1 passed" in run.stdout, run.stdout + run.stderr
 
 
-@pytest.mark.long  # that the option is never ignored: tests/unit/cli/test_like_aurora.py
 def test_a_throwaway_fleet_and_its_aws_api_are_like_aurora(tmp_path, temporary):
-    run = run_pytest(tmp_path, temporary, LIKE_AURORA, "--boreal-like-aurora")
+    run = run_pytest(tmp_path, temporary, LIKE_AURORA)
     assert "1 passed" in run.stdout, run.stdout + run.stderr
 
 

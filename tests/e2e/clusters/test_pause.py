@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from boreal.engines.postgres.wal_positions import FLUSH_LSN
 from boreal.rpc.generated.catalog_pb2 import ClusterState
 from tests.e2e.clones import clone, writers
 from tests.e2e.local import LocalCluster
@@ -37,6 +38,8 @@ def test_a_pause_cuts_no_session_and_keeps_what_a_restart_keeps(
     cluster: LocalCluster, dev: LocalCluster
 ) -> None:
     observed = cluster.directory / "clusters" / "dev.json"
+    dev.boreal("settings", "rds.logical_replication=1", "max_prepared_transactions=1")
+    await_pause(dev)  # its next start applies them
     with dev.held():
         until(observed.exists, "Prometheus to be told")
         dev.query("select 1")  # a pause that began before the hold refuses direct clients
@@ -62,7 +65,7 @@ def test_a_pause_cuts_no_session_and_keeps_what_a_restart_keeps(
         }.items():
             assert session.execute(query).fetchall() == [(expected,)], query
         session.execute("rollback prepared 'open'")
-        [(lsn,)] = session.execute("select pg_current_wal_flush_lsn()::text")
+        [(lsn,)] = session.execute(f"select {FLUSH_LSN}::text")
         session.execute("drop table orders")
     await_pause(dev)
     to = f"--to={lsn}"

@@ -97,8 +97,7 @@ class Clusters:
 
     def set_mode(self, *, like_aurora):
         """Choose the AWS API's mode, which the clusters that it creates from now on keep."""
-        options = ["--like-aurora"] if like_aurora else ["--no-like-aurora", "--no-strict"]
-        self._fleet.boreal("aws-env", *options)
+        self._fleet.boreal("aws-env", "--like-aurora" if like_aurora else "--no-like-aurora")
 
     def postgres(self, name, *, major, like_aurora, readers=0, **more):
         """The cluster of that name, created at the first call. `more` goes to CreateDBCluster."""

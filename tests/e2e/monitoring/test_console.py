@@ -17,6 +17,7 @@ import pytest
 import pytest_asyncio
 from playwright.async_api import async_playwright, expect
 
+from boreal.engines.postgres.wal_positions import FLUSH_LSN
 from tests.e2e.monitoring import workload
 from tests.e2e.monitoring.console import button, group, perform, run_sql, running_console
 from tests.e2e.monitoring.database import MYSQL_IS_LONG
@@ -340,7 +341,7 @@ def past(postgres):
     """An LSN at which a table had one row. It has two now."""
     query = postgres.cluster.query
     query("create table console_past as select 1 as n")
-    ((lsn,),) = query("select pg_current_wal_flush_lsn()::text")
+    ((lsn,),) = query(f"select {FLUSH_LSN}::text")
     query("insert into console_past values (2)")
     yield lsn
     query("drop table console_past")

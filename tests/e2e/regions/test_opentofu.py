@@ -21,8 +21,8 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(1800), pytest.mark.expects("
 
 @pytest.fixture
 def exports(east, west):
-    yield east.boreal("aws-env", "--strict")
-    east.boreal("aws-env", "--no-strict")
+    yield east.boreal("aws-env", "--like-aurora")
+    east.boreal("aws-env", "--no-like-aurora")
 
 
 def switch_over(rds, target):

@@ -20,6 +20,7 @@ import psutil
 import psycopg
 import pytest
 
+from boreal.engines.postgres.wal_positions import FLUSH_LSN, REPLAY_LSN
 from compute_node.config import ADMIN
 from tests.e2e.roles import ask_control
 from tests.support.waiting import until
@@ -136,8 +137,8 @@ def test_release_under_load_loses_nothing(cluster, seconds):
         session.execute("drop table if exists accounts")
         session.execute("create table accounts (id int primary key, balance int, pad char(200))")
         session.execute(f"insert into accounts select generate_series(0, {_ACCOUNTS - 1}), 0, ''")
-        (end,) = session.execute("select pg_current_wal_lsn()::text").fetchone()
-    replayed = f"select pg_last_wal_replay_lsn() >= '{end}'"
+        (end,) = session.execute(f"select {FLUSH_LSN}::text").fetchone()
+    replayed = f"select {REPLAY_LSN} >= '{end}'"
     until(lambda: cluster.query(replayed, cluster.dsn_of(reader)) == [(True,)], "replay")
     work = [
         *((partial(_admin, cluster, name), _release) for name in (writer, reader)),

@@ -35,14 +35,12 @@ async def test_branches_have_the_mode_of_their_source_and_no_update_changes_it(t
         await fleet.begin()
         await fleet.create("monday", snapshot=True)
         await fleet.create("restored", "monday")
-        await catalog.create(ClusterSpec(name="empty"))
+        await catalog.create(ClusterSpec(name="empty", like_aurora=False))
         assert own_snapshot("own", entries.get(FIRST).spec, entries, Runtime().builds).like_aurora
 
-        # As a client of 1.1 that does not know the field.
-        await catalog.update("restored", lambda spec: spec.ClearField("like_aurora"))
         with pytest.raises(BadUsage, match=r"`like_aurora`.*cannot be changed"):
             await catalog.update("empty", lambda spec: spec.MergeFrom(first))
-        with pytest.raises(BadUsage, match="empty was created without --like-aurora"):
+        with pytest.raises(BadUsage, match="empty is not like Aurora"):
             await catalog.create(
                 ClusterSpec(name="x", origin={"source": "empty"}, like_aurora=True)
             )
@@ -58,14 +56,28 @@ async def test_only_postgres_without_a_chosen_locale_gets_auroras(tmp_path):
     async with served(tmp_path) as (channel, _, _):
         catalog = CatalogClient(channel)
         for name, (asked, locale) in cases.items():
-            entry = await catalog.create(ClusterSpec(name=name, like_aurora=True, **asked))
+            entry = await catalog.create(ClusterSpec(name=name, **asked))
             assert (entry.spec.like_aurora, entry.spec.locale) == (True, locale)
-        assert not (await catalog.create(ClusterSpec(name="d"))).spec.locale
+        assert not (await catalog.create(ClusterSpec(name="d", like_aurora=False))).spec.locale
 
 
-async def test_the_first_volume_is_created_in_the_mode_of_the_option(tmp_path, monkeypatch):
+async def test_the_fleets_default_is_for_new_clusters_that_ask_for_no_mode(tmp_path):
+    async with served(tmp_path, first=ClusterSpec(fleet={"no_like_aurora": True})) as (
+        channel,
+        _,
+        _,
+    ):
+        catalog = CatalogClient(channel)
+        assert not (await catalog.create(ClusterSpec(name="a"))).spec.like_aurora
+        assert (await catalog.create(ClusterSpec(name="b", like_aurora=True))).spec.like_aurora
+
+
+@pytest.mark.parametrize(("option", "mode"), [("", True), ("1", True), ("0", False)])
+async def test_the_first_volume_is_created_in_the_mode_of_the_option(
+    tmp_path, monkeypatch, option, mode
+):
     (port,) = free_ports(1)
-    monkeypatch.setenv("BOREAL_LIKE_AURORA", "1")
+    monkeypatch.setenv("BOREAL_LIKE_AURORA", option)
     async with (
         control_process(tmp_path, port, signal.SIGTERM) as members,
         open_channel(f"127.0.0.1:{port}") as channel,
@@ -73,8 +85,10 @@ async def test_the_first_volume_is_created_in_the_mode_of_the_option(tmp_path, m
         await members.all_storage()
         stub = control_pb2_grpc.ControlStub(channel)
         heard = await stub.ComputeHeartbeat(Instance(stub, "db-1").request(), timeout=TIMEOUT_S)
-    assert (heard.order.kind, heard.like_aurora) == (Order.CREATE_VOLUME, True)
-    assert heard.locale == locales.choose(locales.AURORA, POSTGRES, lambda _: None)
+    assert (heard.order.kind, heard.like_aurora) == (Order.CREATE_VOLUME, mode)
+    assert heard.locale == (
+        locales.choose(locales.AURORA, POSTGRES, lambda _: None) if mode else ""
+    )
 
 
 async def test_the_option_is_refused_for_a_first_cluster_without_the_mode(tmp_path):

@@ -84,10 +84,10 @@ async def data_client(
             raise AwsError("HttpEndpointNotEnabledException", f"not enabled for {resource_arn}")
         host = "/nowhere" if database == "nowhere" else server.socket_directory
         dsn = f"host={host} port=5432 user=postgres dbname={database or 'postgres'}"
-        return PostgresTarget(dsn=dsn, name=secret_arn)
+        return PostgresTarget(dsn=dsn, name=secret_arn, strict=strict)
 
     clock = Clock()
-    api = DataApi(databases, limits=Limits(**limits), clock=clock, strict=lambda: strict)
+    api = DataApi(databases, limits=Limits(**limits), clock=clock)
     try:
         yield DataClient(api, clock)
     finally:

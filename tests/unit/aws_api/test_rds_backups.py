@@ -324,10 +324,9 @@ def test_nothing_of_another_fleet_is_deleted_while_it_runs(rds):
 
 
 @pytest.mark.parametrize("like_aurora", [False, True])
-def test_a_restore_has_the_mode_of_its_source_and_not_that_of_the_api(rds, like_aurora):
-    rds.context.like_aurora = lambda: like_aurora
+def test_a_restore_has_the_mode_of_its_source(rds, like_aurora):
     rds.create("app")
-    rds.context.like_aurora = lambda: not like_aurora
+    rds.catalog.entries["app"].spec.like_aurora = like_aurora
     rds("ModifyDBCluster", **APP, BackupRetentionPeriod=14)
     rds.now += 1000
     archive(rds, "app", (-900, -30))

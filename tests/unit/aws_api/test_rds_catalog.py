@@ -5,6 +5,7 @@ Method: its handlers on an in-memory catalog.
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
 
 import pytest
@@ -174,14 +175,21 @@ def test_calls_that_need_a_runtime_are_refused_without_one(rds, operation, code)
     assert "containers" in refused.message
 
 
+def opt_out(rds):
+    rds.catalog.entries["main"].spec.fleet.no_like_aurora = True
+    rds.context.watched = asyncio.run(rds.context.inventory())
+
+
 @pytest.mark.parametrize(("count", "strict"), [(0, False), (-1, False), (19, True), (101, True)])
 def test_a_bad_page_size_is_refused(rds, count, strict):
-    rds.context.strict = lambda: strict
+    if not strict:
+        opt_out(rds)
     assert "Invalid MaxRecords" in rds.refusal("DescribeDBClusters", MaxRecords=count).message
 
 
-def test_a_small_page_is_served_by_default(rds):
+def test_a_small_page_is_served_after_the_opt_out(rds):
     rds.create("app")
+    opt_out(rds)
     page = rds("DescribeDBClusters", MaxRecords=1)
     rest = rds("DescribeDBClusters", Marker=page["Marker"])
     found = [each["DBClusterIdentifier"] for each in page["DBClusters"] + rest["DBClusters"]]

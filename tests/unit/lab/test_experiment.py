@@ -114,6 +114,13 @@ def test_a_wrong_fault_is_refused_with_its_line(faults: str, line: int, told: st
     assert told in refusal.value.message
 
 
+def test_an_experiment_can_opt_out_of_auroras_refusals() -> None:
+    assert _parse(_BEGINNING + _END).like_aurora is None
+    assert _parse(f"cluster: {{like-aurora: false}}\n{_BEGINNING}{_END}").like_aurora is False
+    with pytest.raises(BadUsage, match="true or false"):
+        _parse(f"cluster: {{like-aurora: maybe}}\n{_BEGINNING}{_END}")
+
+
 def test_a_reader_is_hit_only_where_there_is_one() -> None:
     for fault in ("kill: reader", "failover: db-1"):
         with pytest.raises(BadUsage, match=r"readers: 1"):

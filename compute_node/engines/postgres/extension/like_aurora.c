@@ -2,8 +2,8 @@
  * --like-aurora: the cluster's mode, and the rules of what Aurora refuses.
  *
  * The rules are data (boreal/engines/differences). The agent passes them in boreal.aurora_refusals,
- * each as a line "rule|SQLSTATE|message|only or except|object|object...". Other files detect what a
- * session does, and report it to refuse_like_aurora in either mode.
+ * each as a line "rule|SQLSTATE|message|remedy|only or except|object|object...". Other files detect
+ * what a session does, and report it to refuse_like_aurora in either mode.
  */
 #include "extension.h"
 
@@ -18,7 +18,7 @@ typedef struct Rule
 {
 	char *name;
 	int sqlstate;
-	char *message;
+	char *message, *remedy;
 	List *objects;
 	bool is_for_others;			/* it refuses all but those objects */
 	pg_atomic_flag *was_logged; /* shared; it lasts as long as the postmaster */
@@ -37,6 +37,7 @@ parse_rule(char *line, pg_atomic_flag *was_logged)
 	rule->name = strsep(&line, "|");
 	code = strsep(&line, "|");
 	rule->message = strsep(&line, "|");
+	rule->remedy = strsep(&line, "|");
 	scope = strsep(&line, "|");
 	if (!scope || strlen(code) != 5)
 		elog(FATAL, "boreal.aurora_refusals has a malformed rule \"%s\"", rule->name);
@@ -129,12 +130,11 @@ refuse_like_aurora(const char *name, const char *object)
 		return;
 	if (like_aurora)
 		ereport(ERROR, (errcode(rule->sqlstate), errmsg("%s", message_for(rule, object)),
-						errhint("Aurora refuses this, and the cluster was created with "
-								"--like-aurora. See docs/differences.md.")));
+						errhint("Aurora refuses this. %s See docs/differences.md.", rule->remedy)));
 	if (pg_atomic_test_set_flag(rule->was_logged))
 		ereport(LOG_SERVER_ONLY,
 				(errmsg("Aurora would refuse this (%s): %s", name, message_for(rule, object)),
-				 errhint("A cluster that is created with --like-aurora refuses it too."),
+				 errhint("So does a cluster that is not created with --no-like-aurora."),
 				 errhidestmt(true))); /* it may have a password */
 }
 

@@ -22,4 +22,9 @@ def settings(chosen: Mapping[str, str], *, like_aurora: bool) -> dict[str, str]:
 
 def _line(refusal: Refusal) -> str:
     scope = ("only", *refusal.objects) if refusal.objects else ("except", *refusal.exceptions)
-    return "|".join((refusal.rule, refusal.code, refusal.message, *scope))
+    remedy = (
+        f"To allow it, set the parameter {refusal.unless} and restart."
+        if refusal.unless
+        else "A cluster that is created with --no-like-aurora allows it."
+    )
+    return "|".join((refusal.rule, refusal.code, refusal.message, remedy, *scope))

@@ -1,0 +1,82 @@
+"""Gives a cluster the parameters that Aurora requires for a feature, and restarts it for them."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping
+
+from boreal.client.catalog import CatalogClient
+from boreal.client.control import ControlClient, Place, connect, of_control_plane
+from boreal.engines.required_parameters import lacking
+from boreal.errors import BadUsage
+from boreal.model.identifiers import identifier_of
+from boreal.names import FIRST
+from boreal.operations.reporter import Reporter
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
+
+Required = Callable[[str, Mapping[str, str]], Mapping[str, str]]
+"""A function that returns the required parameters, given the engine and the present settings."""
+
+
+async def provide(
+    place: Place,
+    required: Required,
+    agrees: Callable[[str], bool],
+    reporter: Reporter,
+    identifier: str = "",
+) -> None:
+    """Set the parameters that a cluster lacks, and restart its instances if it must and the user
+    `agrees`. Raises BadUsage if they are not restarted.
+
+    The cluster is that of `place`, or the one in its fleet with this DBClusterIdentifier. Nothing
+    is done if it does not exist or is not like Aurora.
+    """
+    async with connect(place) as control:
+        listing = await of_control_plane(control.catalog.listing(), place)
+        for spec in (each.spec for each in listing.entries if not each.spec.snapshot):
+            found = identifier_of(spec) if identifier else spec.name
+            if spec.like_aurora and found == (identifier.lower() or place.name or FIRST):
+                async with control.catalog.hold(spec.name):
+                    if pending := await _set(control, spec, required, reporter):
+                        reason = f"{identifier_of(spec)} must restart for {pending}"
+                        _check_restart(spec, reason, agrees)
+                        await _restart(control.catalog, spec, reporter)
+
+
+async def _set(
+    control: ControlClient, spec: ClusterSpec, required: Required, reporter: Reporter
+) -> str:
+    """Set the parameters that the cluster lacks, and list those that await a restart."""
+    settings = await control.of(spec.name).change_settings({}, ())
+    values = {each.name: each.value for each in settings}
+    needed = required(spec.engine, values)
+    if missing := lacking(needed, values):
+        settings = await control.of(spec.name).change_settings(missing, ())
+        listed = ", ".join(f"{name}={value}" for name, value in missing.items())
+        reporter.notice(f"{identifier_of(spec)} now has what Aurora requires: {listed}")
+    return ", ".join(x.name for x in settings if x.name in needed and x.awaiting_restart)
+
+
+def _check_restart(spec: ClusterSpec, reason: str, agrees: Callable[[str], bool]) -> None:
+    if external := [each.name for each in spec.instances if each.external]:
+        raise BadUsage(
+            f"{reason}. Restart {', '.join(external)}, which Boreal has not started, and repeat "
+            "this command"
+        )
+    if not agrees(f"{reason}, which ends its sessions. Go on?"):
+        raise BadUsage(f"{reason}; answer y, or say --yes in a script")
+
+
+async def _restart(catalog: CatalogClient, spec: ClusterSpec, reporter: Reporter) -> None:
+    def reboot(stored: ClusterSpec) -> None:
+        for instance in stored.instances:
+            instance.restarts += 1
+
+    def serves(entry: CatalogEntry) -> bool:
+        serving = {each.name for each in entry.state.instances if each.serving}
+        return serving >= {entry.state.writer, *names}
+
+    began, names = time.monotonic(), [each.name for each in spec.instances if not each.deleting]
+    rebooting = await catalog.update(spec.name, reboot, uid=spec.uid)
+    await catalog.wait(rebooting.spec, serves, "the instances to restart", needed=names)
+    reporter.phase(f"restarted {', '.join(names)}", time.monotonic() - began)
