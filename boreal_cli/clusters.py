@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from boreal.client.capacity import range_of
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.engines import POSTGRES
-from boreal.errors import Failed, UnknownCall
+from boreal.errors import Failed
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.migration.record import Stage, record_of
@@ -66,12 +66,9 @@ async def listed(place: Place) -> Sequence[control_pb2.ClusterSummary]:
 
 
 async def catalog_entries(place: Place) -> dict[str, CatalogEntry]:
-    """The catalog's entries by name; empty if the control plane is too old to have a catalog."""
+    """The catalog's entries by name."""
     async with connect(place) as control:
-        try:
-            entries = (await of_control_plane(control.catalog.listing(), place)).entries
-        except UnknownCall:  # a control plane from before the catalog
-            return {}
+        entries = (await of_control_plane(control.catalog.listing(), place)).entries
     return {each.spec.name: each for each in entries}
 
 

@@ -151,4 +151,4 @@ ENTRYPOINT ["dumb-init", "--single-child", "--", "python3", "-P", "-m"]
 # HTTP from bash, because Python takes half a second of CPU to start.
 HEALTHCHECK --interval=3s --timeout=10s --start-period=300s --retries=10 CMD ["bash", "-c", \
     "exec 3<>/dev/tcp/127.0.0.1/${BOREAL_HEALTH_PORT:-9101}; printf 'GET /ready HTTP/1.0\\r\\n\\r\\n' >&3; grep -q ' 200 OK' <&3"]
-CMD ["boreal.command.main", "serve"]
+CMD ["boreal_cli.main", "serve"]

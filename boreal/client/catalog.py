@@ -12,7 +12,7 @@ from grpc import aio
 
 from boreal.client.wait_reasons import ClusterReasons, Reason, explained
 from boreal.concurrency.load_aware_timeout import stretched_s
-from boreal.errors import BadUsage, BorealError, NotNow, UnknownCall, UnknownOutcome, Unreachable
+from boreal.errors import BadUsage, BorealError, NotNow, UnknownOutcome, Unreachable
 from boreal.names import CONTROL, FIRST
 from boreal.rpc.edge import calling
 from boreal.rpc.generated import catalog_pb2, catalog_pb2_grpc
@@ -171,8 +171,6 @@ class CatalogClient:
             entry = await self.find(name)
         except (Unreachable, UnknownOutcome) as error:
             return self._unanswered(error)
-        except UnknownCall:  # a control plane from before the catalog
-            return Reason()
         reasons.update(entry or CatalogEntry())
         return reasons.reason(needed)
 

@@ -17,7 +17,7 @@ from boreal.client.recovery_target import RecoveryTarget
 from boreal.client.regions import RegionsClient
 from boreal.client.storage import StorageFleetClient
 from boreal.concurrency.load_aware_timeout import stretched_s
-from boreal.errors import BadUsage, NotWriter, UnknownCall, UnknownOutcome, Unreachable
+from boreal.errors import BadUsage, NotWriter, UnknownOutcome, Unreachable
 from boreal.names import CONTROL, FIRST
 from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import (
@@ -360,10 +360,7 @@ def state_name(status: compute_pb2.ComputeStatus) -> str:
 
 async def entry_if_known(place: Place, remote: ControlClient) -> CatalogEntry | None:
     """The cluster's catalog entry, if the control plane answers and has one."""
-    try:
-        return await if_reachable(remote.catalog.find(place.name))
-    except UnknownCall:  # a control plane from before the catalog
-        return None
+    return await if_reachable(remote.catalog.find(place.name))
 
 
 def missing_extensions(instances: Mapping[str, compute_pb2.ComputeStatus]) -> dict[str, list[str]]:

@@ -295,9 +295,6 @@ class ClusterConfig:
         """Write cluster.json and the password file, atomically and readable by the owner only."""
         content = asdict(self)
         del content["data_dir"], content["fleet"]  # both follow from where the file is
-        for name in ("major", "like_aurora", "aurora_version", "password_salt"):
-            if not content[name]:
-                del content[name]  # an earlier release refuses the file only if it must
         if self.is_first:
             content |= self.fleet.to_json()
         write_atomic(self.password_file, self.fleet.master_password + "\n")

@@ -25,17 +25,6 @@ KEY_HISTORY = "key-history.json"
 ENGINE = "engine"
 """The directory of the server binaries that all instances run."""
 
-_OPTIONAL = (
-    "warehouse_port",
-    "warehouse_metrics_port",
-    "warehouse_limits",
-    "last_storage_number",
-    "replace_after_s",
-    "scrub_interval_s",
-    "encrypt_on_request",
-)
-"""Fields that are written only if set, so that a release without them can still read the file."""
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StorageEntry:
@@ -230,14 +219,6 @@ class FleetConfig:
         """The fleet's part of `cluster.json`."""
         content = asdict(self)
         del content["directory"]  # it is where the file is
-        for each in fields(self):
-            if each.name in _OPTIONAL and content[each.name] in (each.default, {}):
-                del content[each.name]
-        if self.exposure == Exposure():
-            del content["exposure"]
-        for entry in content["storage"]:
-            if not entry["replaces"]:
-                del entry["replaces"]
         return content
 
     @classmethod

@@ -15,10 +15,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from boreal.errors import BadUsage
-from boreal.local import process_record
+from boreal.local import running_release
 from boreal.local.cluster import ClusterConfig, editing, where_option
 from boreal.local.fleet import KEY_FINGERPRINT, MASTER_KEY, FleetConfig
-from boreal.names import CONTROL
 from boreal.security.encryption import KEY_BYTES, Keys, write_history
 from boreal.system.files import sync_directory, sync_file, write_atomic
 
@@ -117,22 +116,10 @@ def with_key_file(config: ClusterConfig, file: Path) -> ClusterConfig:
     if file.absolute() == config.fleet.master_key_file:
         return config
     if not config.fleet.encrypted:
-        check_control_plane(config.fleet.directory)
+        running_release.check(config.fleet.directory)
     return config.with_fleet(
         master_key=str(file.absolute()), encrypt_on_request=not config.fleet.encrypted
     )
-
-
-def check_control_plane(fleet: Path) -> None:
-    """Raise BadUsage if the running control plane is of a release that cannot change the master
-    key.
-    """
-    record = process_record.read(fleet, CONTROL)
-    if record and record.lives and record.format < process_record.KNOWS_KEY_HISTORY:
-        raise BadUsage(
-            "an earlier release of Boreal started this fleet, and it cannot change its master "
-            f"key; stop it first with `boreal down{where_option(fleet)}`"
-        )
 
 
 def check_is_key(file: Path) -> None:

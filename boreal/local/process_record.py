@@ -10,12 +10,10 @@ from dataclasses import asdict, dataclass
 from enum import Enum
 from pathlib import Path
 
-FORMAT = 3
-"""The format number of a process record, which tells which release started the process. From 1 on,
-that release knows the warehouse.
+FORMAT = 4
+"""The format number of a process record. Every release raises it, so that it tells which release
+started the process.
 """
-KNOWS_PROTECTION_GROUPS = 2
-KNOWS_KEY_HISTORY = 3
 _ENDED = frozenset("ZX")
 
 

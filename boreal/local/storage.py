@@ -15,30 +15,14 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from boreal.errors import BadUsage
-from boreal.local import allocation, cluster, process_record
+from boreal.local import allocation, cluster, running_release
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import command_line
 from boreal.local.fleet import StorageEntry
 from boreal.local.master_key import check_master_key
 from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
-from boreal.names import CONTROL, is_storage_node
-
-
-def check_control_plane(fleet: Path) -> None:
-    """Raise BadUsage if the running control plane is of a release that knows six storage nodes
-    only.
-
-    Call it before cluster.json gets anything which that release could not read.
-    """
-    record = process_record.read(fleet, CONTROL)
-    if record and record.lives and record.format < process_record.KNOWS_PROTECTION_GROUPS:
-        where = cluster.where_option(fleet)
-        raise BadUsage(
-            "an earlier release of Boreal started this fleet, and it cannot change its storage "
-            f"nodes; restart the fleet with `boreal down{where}` and `boreal up{where}`"
-        )
+from boreal.names import is_storage_node
 
 
 def add(
@@ -51,7 +35,7 @@ def add(
     one's zone and kind, and is allocated only once however often this is called. `taken` are names
     of nodes that run elsewhere.
     """
-    check_control_plane(fleet)
+    running_release.check(fleet)
     with cluster.editing(fleet) as config:
         entry = replacement_of(config, replaces) if replaces else None
         if entry is None:

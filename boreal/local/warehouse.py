@@ -13,13 +13,13 @@ from typing import Final
 from boreal.concurrency.waiting import wait_until
 from boreal.errors import BadUsage
 from boreal.installation.extras import install_command, wait_for_installation
-from boreal.local import allocation, cluster, process_record
+from boreal.local import allocation, cluster, running_release
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import command_line
 from boreal.local.ports import accepts
 from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.local.tls_files import certify
-from boreal.names import CONTROL, HOST, WAREHOUSE
+from boreal.names import HOST, WAREHOUSE
 
 _EXTRA: Final = ("duckdb", "pyarrow", "sqlglot", "pyiceberg")
 _LISTENS_BOUND_S: Final = 20.0
@@ -48,21 +48,6 @@ def check_installed() -> None:
         raise BadUsage(not_installed())
 
 
-def check_control_plane(fleet: Path) -> None:
-    """Raise BadUsage if the running control plane is too old to read the warehouse's part of
-    cluster.json.
-
-    Call it before that part is written: such a control plane could no longer start any instance.
-    """
-    record = process_record.read(fleet, CONTROL)
-    if record and record.lives and not record.format:
-        where = cluster.where_option(fleet)
-        raise BadUsage(
-            "an earlier release of Boreal started this fleet, and it has no zero-ETL; restart the "
-            f"fleet with `boreal down{where}` and `boreal up{where}`"
-        )
-
-
 def address(fleet: Path) -> str:
     """The warehouse's address as HOST:PORT; empty if the fleet has no warehouse."""
     return _address(cluster.load(fleet))
@@ -75,7 +60,7 @@ def ensure(fleet: Path) -> str:
     If it has died since, the supervisor restarts it. Raises BadUsage or ProcessFailed.
     """
     check_installed()
-    check_control_plane(fleet)
+    running_release.check(fleet)
     processes = LocalProcesses(fleet)
     with cluster.editing(fleet) as before:
         config = allocation.with_warehouse(before)

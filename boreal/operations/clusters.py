@@ -13,7 +13,7 @@ from boreal.client.control import ControlClient, Place, connect, of_control_plan
 from boreal.client.recovery_target import RecoveryTarget
 from boreal.engines import POSTGRES, locales, lookup
 from boreal.errors import BadUsage
-from boreal.local import cluster
+from boreal.local import cluster, running_release
 from boreal.local.builds import installation_for
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs
@@ -55,9 +55,11 @@ def create(
 
 
 def check_running(place: Place) -> None:
-    """Raise BadUsage if `place` is a local fleet whose control plane is down."""
-    if isinstance(place, ClusterConfig) and not control_plane_runs(place):
-        raise BadUsage(place.down_message)
+    """Raise BadUsage if `place` is a local fleet that is down, or runs an earlier release."""
+    if isinstance(place, ClusterConfig):
+        if not control_plane_runs(place):
+            raise BadUsage(place.down_message)
+        running_release.check(place.fleet.directory)
 
 
 def mode_of_new(place: Place, spec: ClusterSpec) -> bool:

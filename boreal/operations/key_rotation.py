@@ -15,7 +15,7 @@ import time
 from pathlib import Path
 
 from boreal.errors import BadUsage
-from boreal.local import cluster, master_key, process_record
+from boreal.local import cluster, master_key, process_record, running_release
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import command_line, control_plane_runs, key_option, listed
 from boreal.local.fleet import FleetConfig
@@ -147,7 +147,7 @@ def _nodes_with_former_key(fleet: FleetConfig) -> list[str]:
 
 def _check_can_restart(config: ClusterConfig, processes: LocalProcesses) -> None:
     where = where_option(config.data_dir)
-    master_key.check_control_plane(config.data_dir)
+    running_release.check(config.data_dir)
     running = [name for name in config.fleet.services if processes.status(name).alive]
     if running and CONTROL not in running:
         raise BadUsage(

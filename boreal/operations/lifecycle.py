@@ -10,7 +10,15 @@ from pathlib import Path
 
 from boreal.client.control import connect, if_reachable, of_control_plane
 from boreal.errors import BadUsage
-from boreal.local import aws, cluster, pending_change, ports, proxy_processes, warehouse
+from boreal.local import (
+    aws,
+    cluster,
+    pending_change,
+    ports,
+    proxy_processes,
+    running_release,
+    warehouse,
+)
 from boreal.local.aws import NAME as AWS
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import (
@@ -69,6 +77,9 @@ def bring_up(options: UpOptions, reporter: Reporter | None = None) -> ClusterCon
     check_kernel()
     Account.unprivileged()
     reporter = reporter or Silent()
+    if running_release.is_earlier(options.data_dir):
+        reporter.notice("an earlier release of Boreal started this fleet; restarting all of it")
+        take_down(options.data_dir, reporter)
     processes = LocalProcesses(options.data_dir, reporter.notice)
     release_reserves(options.data_dir)
     with prepared(options.data_dir) as found, processes.one_command_at_a_time():
@@ -103,8 +114,7 @@ async def _send_options(config: ClusterConfig, options: UpOptions, stored: Pendi
     """Send the control plane the options of `boreal up` that it must check, and a pending change
     that it has not taken.
 
-    One that was running looks for a pending change only every few seconds, and one of an earlier
-    release never.
+    One that was running looks for a pending change only every few seconds.
     """
     if (left := pending_change.read(config.data_dir)) and not left.settings:
         async with connect(config) as remote:

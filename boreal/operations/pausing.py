@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 from boreal.client.capacity import PAUSE_AFTER_S, scales_to_zero
 from boreal.client.control import ControlClient, Place, connect, if_reachable
-from boreal.errors import BadUsage, UnknownCall
+from boreal.errors import BadUsage
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 
 _NO_AUTO_PAUSE = (
@@ -51,10 +51,7 @@ async def resumed(place: Place) -> AsyncIterator[None]:
 
 
 async def _first_may_pause(control: ControlClient) -> bool:
-    try:
-        entry = await if_reachable(control.catalog.find(""))
-    except UnknownCall:  # a control plane from before the catalog
-        return False
+    entry = await if_reachable(control.catalog.find(""))
     return bool(entry and (entry.spec.pause_after_s or entry.spec.power == ClusterSpec.PAUSED))
 
 

@@ -22,7 +22,6 @@ from boreal.local import (
     pending_change,
     ports,
     replicator,
-    storage,
 )
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs, ports_of
@@ -195,8 +194,6 @@ def _check_region(config: ClusterConfig, options: UpOptions) -> None:
 def _with_storage(
     config: ClusterConfig, options: UpOptions, processes: LocalProcesses, reporter: Reporter
 ) -> ClusterConfig:
-    if {options.storage_nodes, options.replace_after_s, options.scrub_interval_s} != {None}:
-        storage.check_control_plane(config.fleet.directory)
     where = cluster.where_option(config.fleet.directory)
     changes = options.replace_after_s not in {None, config.fleet.replace_after_s}
     if changes and processes.status(CONTROL).alive:

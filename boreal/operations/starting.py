@@ -16,7 +16,7 @@ from boreal.client.wait_reasons import ClusterReasons, Reason, explained
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.engines import POSTGRES
 from boreal.engines.postgres.binaries import find_binaries
-from boreal.errors import BadUsage, ProcessFailed, UnknownCall, UnknownOutcome, Unreachable
+from boreal.errors import BadUsage, ProcessFailed, UnknownOutcome, Unreachable
 from boreal.local import fork_server, storage, warehouse
 from boreal.local.cluster import ClusterConfig, load, where_option
 from boreal.local.command_lines import command_line, is_instance, listed, ports_of
@@ -59,10 +59,7 @@ _SILENT = "does not report to the control plane"
 
 async def _reporting(remote: ControlClient) -> set[str]:
     """The names of the storage nodes whose heartbeats reach the control plane."""
-    try:
-        return {each.name for each in (await remote.storage.nodes()).nodes if each.alive}
-    except UnknownCall:  # a control plane from before protection groups
-        return {each.node.name for each in (await remote.cluster_status()).storage if each.alive}
+    return {each.name for each in (await remote.storage.nodes()).nodes if each.alive}
 
 
 class Start:

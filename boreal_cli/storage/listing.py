@@ -11,7 +11,7 @@ from typing import Final
 from boreal.client.control import ControlClient, Place, if_reachable, of_control_plane
 from boreal.client.storage import listed_nodes
 from boreal.concurrency.load_aware_timeout import stretched_s
-from boreal.errors import BadUsage, NotNow, UnknownCall
+from boreal.errors import BadUsage, NotNow
 from boreal.rpc.generated.fleet_pb2 import ListNodesResponse, NodeSummary
 
 _POLL_S: Final = 0.25
@@ -22,16 +22,8 @@ another one to take over.
 
 
 async def fetch(remote: ControlClient, place: Place) -> ListNodesResponse:
-    """List the storage nodes. Raises BadUsage if the control plane does not answer or is too
-    old.
-    """
-    try:
-        return await of_control_plane(remote.storage.nodes(), place)
-    except UnknownCall:
-        raise BadUsage(
-            "the control plane is of an earlier release of Boreal, which has no `boreal storage`; "
-            "restart the fleet with this release"
-        ) from None
+    """List the storage nodes. Raises BadUsage if the control plane does not answer."""
+    return await of_control_plane(remote.storage.nodes(), place)
 
 
 async def follow(

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import click
 
-from boreal.errors import BadUsage
 from boreal.local import aws, aws_cli_rules, cluster
 from boreal.model.regions import DEFAULT_REGION, check_region
 from boreal.system import environment
@@ -51,12 +50,11 @@ def aws_env(data_dir: Path, like_aurora: bool | None, others: str | None) -> Non
     from boreal.engines import locales
     from boreal.local.command_lines import control_plane_runs
     from boreal.operations.aws import serve
-    from boreal.operations.clusters import set_default_mode
+    from boreal.operations.clusters import check_running, set_default_mode
 
     others = others and aws.check_others(others)
     config = cluster.load(data_dir)
-    if not control_plane_runs(config):
-        raise BadUsage(config.down_message)
+    check_running(config)
     serve(config)
     for each in (config, *aws.linked(config.fleet.directory).values()):
         if like_aurora is not None and control_plane_runs(each):

@@ -7,9 +7,8 @@ from dataclasses import asdict
 from pathlib import Path
 
 from boreal.errors import BadUsage
-from boreal.local import cluster
+from boreal.local import cluster, running_release
 from boreal.local.command_lines import control_plane_runs
-from boreal.local.warehouse import check_control_plane
 from boreal.names import WAREHOUSE
 from boreal.operations.lifecycle import restart
 from boreal_cli.summary import Terminal
@@ -28,7 +27,7 @@ def run(fleet: Path, assignments: Sequence[str]) -> None:
         chosen = {name: value for name, value in merged.items() if value is not None}
         config = before.with_fleet(warehouse_limits=chosen)
         if config != before:
-            check_control_plane(fleet)
+            running_release.check(fleet)
             config.save()
     if config != before and config.fleet.warehouses and control_plane_runs(config):
         restart(config, WAREHOUSE, Terminal())

@@ -12,8 +12,8 @@ from boreal.client.integrations import Integration, Integrations
 from boreal.client.warehouse import Warehouse
 from boreal.errors import BadUsage, BorealError
 from boreal.installation.extras import wait_for_installation
+from boreal.local import running_release
 from boreal.local.cluster import ClusterConfig, where_option
-from boreal.local.warehouse import check_control_plane
 from boreal.operations.aws import environment
 from boreal.operations.printable import printable
 
@@ -56,9 +56,7 @@ def connected(place: Place) -> Iterator[Session]:
     """Open a session with the fleet's AWS API. A local fleet's is started if necessary."""
     where = ""
     if isinstance(place, ClusterConfig):
-        check_control_plane(
-            place.fleet.directory
-        )  # its AWS API may be as old, and not know the calls
+        running_release.check(place.fleet.directory)
         wait_for_installation()  # or the AWS API would, without a word and past a call's timeout
         where = where_option(place.fleet.directory)
     with closing(AwsClient(environment(place))) as aws:

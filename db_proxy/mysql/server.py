@@ -44,7 +44,6 @@ _LOGIN_VARIABLES: Final = frozenset({b"defaults"})
 _SET_COLLATION: Final = (
     b"set character_set_client = %d, character_set_results = %d, collation_connection = %d"
 )
-_UNKNOWN_VARIABLE: Final = 1193
 _TRANSIENT: Final = (1053, 1203, 1226, 3032, 3168)
 """The numbers of transient errors: the server stops, is offline or starts, or the user has too many
 connections.
@@ -104,7 +103,7 @@ class MysqlServer(Server):
         await self._request_reports()
         await self._initialize()
         self.initial_status = self._response.status & (wire.AUTOCOMMIT | wire.NO_BACKSLASH_ESCAPES)
-        self.login_settings = ((_LOGIN_VARIABLES, await self._read_variables()),)
+        self.login_settings = ((_LOGIN_VARIABLES, await self.run(variables.READ)),)
 
     def _answer(self, request: bytes, password: str) -> bytes:
         """Build the reply to the server's authentication `request`.
@@ -207,16 +206,8 @@ class MysqlServer(Server):
             await (self._restore_variables if names == _LOGIN_VARIABLES else self.run)(text)
         self.settings = settings
 
-    async def _read_variables(self) -> bytes:
-        try:
-            return await self.run(variables.READ)
-        except Rejection as rejection:
-            if rejection.error.number != _UNKNOWN_VARIABLE:
-                raise
-        return await self.run(variables.READ_OF_1_1)
-
     async def _restore_variables(self, wanted: bytes) -> None:
-        present = await self._read_variables()
+        present = await self.run(variables.READ)
         for name, statement in variables.assignments(present=present, wanted=wanted).items():
             try:
                 await self.run(statement)

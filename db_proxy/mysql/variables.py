@@ -41,10 +41,6 @@ logs, tracing, replication and memory.
 """
 
 READ: Final = b"select cast(json_array(@@%b) as binary) v limit 1" % ", @@".join(_NAMES).encode()
-READ_OF_1_1: Final = READ.replace(b"@@aurora_read_replica_read_committed", b"0")
-"""The query READ for an instance that still runs release 1.1, whose plugin lacks
-`aurora_read_replica_read_committed`.
-"""
 
 
 def assignments(*, present: bytes, wanted: bytes) -> dict[str, bytes]:

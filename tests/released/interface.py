@@ -14,7 +14,6 @@ from pathlib import Path
 
 import click
 import yaml
-from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorProto
 
 from aws_api.iam.authorization import SERVICES
 from boreal import testing
@@ -33,14 +32,11 @@ def _modules(pattern, containing):
 
 
 def commands():
-    """The verbs and `python -m` targets, with their flags and environment variables."""
+    """The verbs and the manual's `python -m` targets, with their flags and variables."""
     yield from _command("boreal", import_module("boreal_cli.main").main)
-    for module in _modules("*.py", 'if __name__ == "__main__"'):
-        name = f"python -m {module.__name__.removesuffix('.__main__')}"
-        yield name
-        main = getattr(module, "main", None)
-        if isinstance(main, click.Command) and main.callback.__module__ != "boreal_cli.main":
-            yield from _command(name, main)
+    for name in ("control_plane", "lab", "lab.rehearse", "storage_node", "warehouse"):
+        module = import_module(name if "." in name else f"{name}.__main__")
+        yield from _command(f"python -m {name}", module.main)
 
 
 def _command(name, command):
@@ -59,31 +55,6 @@ def _command(name, command):
         yield from (f"{name} {word}: {fact}" for word in words for fact in facts)
     for verb, subcommand in getattr(command, "commands", {}).items():
         yield from _command(f"{name} {verb}", subcommand)
-
-
-def grpc():
-    """The calls, fields and enum values of proto/, except for etcd's."""
-    for path in sorted(set(ROOT.glob("proto/*.proto")) - {ROOT / "proto/etcd.proto"}):
-        generated = import_module(f"boreal.rpc.generated.{path.stem}_pb2")
-        file = FileDescriptorProto.FromString(generated.DESCRIPTOR.serialized_pb)
-        yield from _types(file.package, file.message_type, file.enum_type)
-        for service in file.service:
-            for call in service.method:
-                request = "stream " * call.client_streaming + call.input_type[1:]
-                response = "stream " * call.server_streaming + call.output_type[1:]
-                yield f"{file.package}.{service.name}/{call.name}({request}): {response}"
-
-
-def _types(scope, messages, enums):
-    for enum in enums:
-        yield from (f"{scope}.{enum.name}.{each.name} = {each.number}" for each in enum.value)
-    for message in messages:
-        name = f"{scope}.{message.name}"
-        yield from _types(name, message.nested_type, message.enum_type)
-        for field in message.field:
-            scalar = FieldDescriptorProto.Type.Name(field.type).removeprefix("TYPE_").lower()
-            repeated = "repeated " * (field.label == field.LABEL_REPEATED)
-            yield f"{name}.{field.name} = {field.number}: {repeated}{field.type_name[1:] or scalar}"
 
 
 def metrics():
@@ -182,7 +153,7 @@ def _schema(path, schema):
         yield from _schema(f"{path}.{name}", field)
 
 
-PARTS = (commands, grpc, metrics, aws, make, python, kubernetes)
+PARTS = (commands, metrics, aws, make, python, kubernetes)
 
 
 def stored(name):

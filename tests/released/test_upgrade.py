@@ -189,8 +189,11 @@ def upgraded(request, tmp_path_factory):
         before = answers(old)
         old.boreal("down")
         copy = shutil.copytree(scratch / "archive", scratch / "copy")
+        old.boreal("up")
         main = LocalCluster(directory)
-        main.boreal("up")
+        for command in (("aws-env",), ("create", "other")):
+            assert "an earlier release" in " ".join(main.boreal(*command, check=False).split())
+        assert "restarting all of it" in main.boreal("up")
         yield Upgraded(main, copy.as_uri(), early, before)
 
 

@@ -13,7 +13,7 @@ from aws_api.rds.global_database import model
 from aws_api.rds.inventory import Inventory
 from aws_api.rds.resources import Cluster
 from aws_api.wire.errors import AwsError
-from boreal.errors import BadUsage, NotNow, UnknownCall, UnknownOutcome, Unreachable
+from boreal.errors import BadUsage, NotNow, UnknownOutcome, Unreachable
 from boreal.model.regions import member_region
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, GlobalClusterState
 
@@ -40,11 +40,11 @@ async def find(context: RdsContext, name: str) -> GlobalClusterState | None:
 
 async def every(context: RdsContext) -> Sequence[GlobalClusterState]:
     """All global clusters. Terraform asks for them whenever it reads a DB cluster, so a fleet that
-    has no links and no members answers while its control plane is down or of an earlier release.
+    has no links and no members answers while its control plane is down.
     """
     try:
         return (await context.control.regions.listing()).clusters
-    except (Unreachable, UnknownOutcome, UnknownCall):
+    except (Unreachable, UnknownOutcome):
         listing = (await context.inventory()).listing
         if listing.linked_regions or any(x.state.HasField("membership") for x in listing.entries):
             raise

@@ -69,7 +69,7 @@ spec:
         - name: join
           image: boreal:dev
           args:
-            - control_plane.shared.member
+            - control_plane.ha.member
             - --state=etcds://etcd-0.etcd:2379,etcd-1.etcd:2379,etcd-2.etcd:2379
             - --tls-dir=/etc/boreal/tls
             - --peer-url=https://$(POD_NAME).etcd:2380

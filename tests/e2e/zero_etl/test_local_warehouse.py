@@ -49,7 +49,7 @@ def started(fleet):
     assert (len(commands), commands[:2]) == (6, ["make up", "source .venv/bin/activate"])
     assert "there is no integration" in run(fleet, "integration status").stdout
     assert fleet.status()["warehouse"] is None
-    assert "warehouse" not in (fleet.directory / "cluster.json").read_text()
+    assert not fleet.config.fleet.warehouses
     shell(fleet, "\n".join(commands[2:5]))
     yield fleet
     run(fleet, "integration drop", "main", "--yes")

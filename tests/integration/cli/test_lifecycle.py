@@ -28,7 +28,7 @@ from boreal.operations.lifecycle import delete, take_down
 from tests.support.cli.kit import boreal
 from tests.support.waiting import TIMEOUT_S, until
 
-BOREAL = (sys.executable, "-m", "boreal.command.main")
+BOREAL = (sys.executable, "-m", "boreal_cli.main")
 
 
 def of_cluster(directory: Path) -> list[psutil.Process]:

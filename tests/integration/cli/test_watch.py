@@ -141,7 +141,7 @@ def test_a_draining_reader_is_shown_as_such(config: cluster.ClusterConfig) -> No
 
 async def test_watching_goes_on_until_it_is_stopped(config: cluster.ClusterConfig) -> None:
     watcher = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "boreal.command.main", "status", "--watch"),
+        *(sys.executable, "-m", "boreal_cli.main", "status", "--watch"),
         f"--data-dir={config.data_dir}",
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,

@@ -53,7 +53,7 @@ class Trio:
         peer, home = self._peer(number), self._home / f"{number}"
         file = self._home / f"{number}.env"
         joining = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-m", "control_plane.shared.member", "--insecure"),
+            *(sys.executable, "-m", "control_plane.ha.member", "--insecure"),
             *(f"--state={self.url}", f"--peer-url={peer}", f"--data-dir={home}", str(file)),
         )
         assert await joining.wait() == 0

@@ -23,7 +23,7 @@ import pytest
 
 from boreal.concurrency.waiting import wait_until
 from boreal.errors import BadUsage, ProcessFailed
-from boreal.local import detach, warehouse
+from boreal.local import detach, running_release
 from boreal.local.ports import free_ports, is_free
 from boreal.local.process_record import Record, kernel_state
 from boreal.local.process_tree import exists
@@ -393,14 +393,14 @@ def test_who_waits_for_another_command_says_so(processes: LocalProcesses, tmp_pa
     assert processes.status("a").alive
 
 
-def test_a_control_plane_of_an_earlier_release_gets_no_warehouse(processes, tmp_path):
+def test_a_fleet_of_an_earlier_release_is_refused_while_it_runs(processes, tmp_path):
     processes.start("control", SLEEPER)
-    warehouse.check_control_plane(tmp_path)
+    running_release.check(tmp_path)
     path = tmp_path / "run" / "control.json"
     record = json.loads(path.read_text())
     del record["format"]
     path.write_text(json.dumps(record))
-    with pytest.raises(BadUsage, match=r"earlier release.*boreal down"):
-        warehouse.check_control_plane(tmp_path)
+    with pytest.raises(BadUsage, match=r"earlier release.*boreal up"):
+        running_release.check(tmp_path)
     processes.stop("control")
-    warehouse.check_control_plane(tmp_path)
+    running_release.check(tmp_path)

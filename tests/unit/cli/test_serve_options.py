@@ -32,7 +32,6 @@ def test_a_bad_variable_is_named(variable, value, named, tmp_path):
 
 def test_only_an_exposed_fleet_stores_its_exposure(tmp_path):
     config = allocation.create(tmp_path, postgres_port=54320)
-    assert "exposure" not in config.fleet.to_json()  # earlier releases refuse unknown fields
     assert config.fleet.exposure.external_addresses() == []
     exposed = config.with_fleet(exposure=Exposure(listen_host="0.0.0.0", advertised_host="db"))
     exposed.save()

@@ -5,7 +5,6 @@ Method: cluster.json and directories in a temporary directory; no node is starte
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 
 import pytest
@@ -53,11 +52,8 @@ def test_what_cannot_be_added_is_refused(tmp_path: Path) -> None:
         allocation.with_storage_node(full)
 
 
-def test_an_earlier_release_can_read_a_fleet_of_six(tmp_path: Path) -> None:
+def test_a_stored_zero_reaches_the_command_lines(tmp_path: Path) -> None:
     config = fleet(tmp_path)
-    text = (tmp_path / "cluster.json").read_text()
-    assert not {"last_storage_number", "replace_after_s"} & json.loads(text).keys()
-    assert "replaces" not in text
     config.with_fleet(replace_after_s=0, scrub_interval_s=0).save()  # 0 is not the default
     assert "--replace-after=0" in command_line(cluster.load(tmp_path), "control")
     assert "--scrub-interval=0" in command_line(cluster.load(tmp_path), "sn-1")

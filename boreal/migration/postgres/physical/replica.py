@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 from boreal.client.control import ControlClient, Place, connect, of_control_plane
-from boreal.errors import BadUsage, NotNow, UnknownCall
+from boreal.errors import BadUsage, NotNow
 from boreal.local.cluster import ClusterConfig
 from boreal.names import IMPORT_NEEDS_SOURCE
 from boreal.rpc.generated import compute_pb2
@@ -100,7 +100,7 @@ def has_replicator(place: Place) -> bool:
     if not isinstance(place, ClusterConfig):
         try:
             _grant(place, SourceAccess())
-        except (BadUsage, UnknownCall):
+        except BadUsage:
             return False
     return True
 

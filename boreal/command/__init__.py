@@ -1,1 +1,0 @@
-"""Keeps `python -m boreal.command.main` working. The command is in `boreal_cli`."""
