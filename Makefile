@@ -1,7 +1,9 @@
-# Boreal's entry points. Each does its own setup: a fresh machine needs only Python 3.11 to 3.14,
-# its venv module and make. Debian's Python is preferred: it is built with profile-guided optimization and
-# uses a sixth less CPU than pyenv's default build.
-PYTHON ?= $(shell /usr/bin/python3.11 -c 'import ensurepip' 2>/dev/null && echo /usr/bin/python3.11 || echo python3)
+# Boreal's entry points. Each does its own setup: a fresh machine needs only Python, its venv
+# module and make. The version in .python-version is preferred: all dependencies have wheels for it.
+WANTED_PYTHON := python$(file <.python-version)
+PYTHON ?= $(shell $(WANTED_PYTHON) -c 'import ensurepip' 2>/dev/null && echo $(WANTED_PYTHON) || echo python3)
+CHECK_PYTHON := import sys; sys.version_info >= (3, 14) or \
+                sys.exit("Boreal needs Python 3.14 or later. Install it, or name it: make PYTHON=PATH")
 SEEDS  ?= 1,2,3,4,5,6,7,8,9,10
 AGAINST ?= local
 PORT    ?= 54330
@@ -86,7 +88,9 @@ _install-core:
 
 $(STAMP): pyproject.toml constraints.txt CMakeLists.txt $(wildcard build_support/*.py) $(C_FILES)
 	@echo "installing into $(VENV) ..."
-	@test -x $(BIN)/pip || $(PYTHON) -m venv --clear --without-pip $(VENV)
+	@$(PYTHON) -c '$(CHECK_PYTHON)'
+	@test -x $(BIN)/pip && $(BIN)/python -c '$(CHECK_PYTHON)' 2>/dev/null || \
+		$(PYTHON) -m venv --clear --without-pip $(VENV)
 	+@$(SUBMAKE) --jobs _install-package _install-bytecode _install-engine
 	@touch $@
 
@@ -175,7 +179,7 @@ long: setup        ## more seeds, cases and data, and slow clients (MINUTES=30, 
 long-status: setup ## list the tests of `long` that have not passed since a commit (SINCE=COMMIT)
 	@$(RUN_LONG) --status
 
-coverage:          ## the lines of Python and C that CI's tests reach (SUITES=fleet, PYTHON=python3.14)
+coverage:          ## the lines of Python and C that CI's tests reach (SUITES=fleet)
 	@PYTHON="$(PYTHON)" SUITES="$(SUITES)" tests/coverage.sh $(ARGS)
 
 test-integration test-e2e: setup  ## the suites in this directory of tests/
@@ -275,7 +279,7 @@ EXTENSIONS = cron partman pgaudit pg-hint-plan pgvector repack
 image-extensions: BUILD_ARGS = --build-arg DEBIAN=trixie --build-arg DEBIAN_PACKAGES="$(EXTENSIONS:%=postgresql-17-%)"
 image-extensions: image  ## the image on Debian 13, with its PostgreSQL 17 and EXTENSIONS
 
-wheels: setup      ## download all that `make image` needs, for a build without a network (Linux, Python 3.11)
+wheels: setup      ## download all that `make image` needs, for a build without a network (Linux, Python 3.14)
 	@$(BIN)/python deploy/download_wheels.py $(WHEELS)
 	@$(DOWNLOAD) $(WHEELS)/postgresql
 	@$(BIN)/python -m boreal.engines.mysql.installation $(WHEELS)/mysql

@@ -132,7 +132,7 @@ async def _parsed(name: str, operation: str, response: aiohttp.ClientResponse) -
     try:
         shape = model.operation_model(operation).output_shape
         return dict(create_parser(model.resolved_protocol).parse(received, shape))
-    except (ResponseParserError, LookupError, TypeError, AttributeError, ValueError):
+    except ResponseParserError, LookupError, TypeError, AttributeError, ValueError:
         return {}
 
 

@@ -12,33 +12,32 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime
 from operator import gt, itemgetter, lt
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from aws_api.wire.errors import AwsError
 
-_T = TypeVar("_T")
 _MAX_DIGITS: Final = 18
 
 Key = tuple[str | float, ...]
 """An entry's sort key. It must be unique among entries that can be deleted one by one."""
 
 
-def page(
-    found: Iterable[_T],
-    key: Callable[[_T], Key],
+def page[T](
+    found: Iterable[T],
+    key: Callable[[T], Key],
     token: str | None,
     most: int,
     code: str,
     *,
     descending: bool = False,
-) -> tuple[list[_T], str | None]:
+) -> tuple[list[T], str | None]:
     """Sort `found` by `key`, and return at most `most` entries after `token`, and the next token.
 
     Entries with equal keys keep their order, and are told apart by their position among those.
     Raises AwsError with `code` for a token of another list.
     """
     seen: Counter[Key] = Counter()
-    keyed: list[tuple[Key, _T]] = []
+    keyed: list[tuple[Key, T]] = []
     for entry in found:
         seen[own := key(entry)] += 1
         keyed.append(((*own, -seen[own] if descending else seen[own]), entry))
@@ -48,7 +47,7 @@ def page(
         try:
             last = tuple(json.loads(urlsafe_b64decode(token)))
             keyed = [each for each in keyed if is_after(each[0], last)]
-        except (ValueError, TypeError, RecursionError):
+        except ValueError, TypeError, RecursionError:
             raise _invalid(code) from None
     shown = [entry for _, entry in keyed[:most]]
     return shown, _token(keyed[most - 1][0]) if len(keyed) > most else None

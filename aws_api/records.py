@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import Any, ClassVar, Final, Protocol, TypeVar
+from typing import Any, ClassVar, Final, Protocol
 
 from boreal.errors import BadUsage
 from boreal.names import AWS_RECORDS_FILE
@@ -144,7 +144,6 @@ class Record(Protocol):
         """The record's key, unique among the records of its kind."""
 
 
-_Kind = TypeVar("_Kind", bound=Record)
 Rows = Mapping[tuple[str, str], str]
 """Stored documents by kind and name."""
 
@@ -197,14 +196,14 @@ class Records:
         rows = self._file.execute("select count(*) from records where kind = ?", (kind.__name__,))
         return int(rows.fetchone()[0])
 
-    def get(self, kind: type[_Kind], name: str) -> _Kind | None:
+    def get[Kind: Record](self, kind: type[Kind], name: str) -> Kind | None:
         """Return the record of that name, if there is one."""
         row = self._file.execute(
             "select body from records where kind = ? and name = ?", (kind.__name__, name)
         ).fetchone()
         return kind(**json.loads(row[0])) if row else None
 
-    def every(self, kind: type[_Kind]) -> list[_Kind]:
+    def every[Kind: Record](self, kind: type[Kind]) -> list[Kind]:
         """Return all records of a kind, sorted by name."""
         return [kind(**each) for each in self.documents(kind.__name__)]
 

@@ -10,12 +10,11 @@ import sqlite3
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from boreal.errors import BadUsage, NotNow
 from boreal.observability import logs
 
-_T = TypeVar("_T")
 _WAL_LIMIT_BYTES: Final = 4 << 20
 
 _log = logs.Log()
@@ -41,11 +40,11 @@ class SqliteFile:
             self._connection = _open(path, schema, version)
         self._thread = ThreadPoolExecutor(1, thread_name_prefix=path.stem)
 
-    async def run(self, work: Callable[[sqlite3.Connection], _T]) -> _T:
+    async def run[T](self, work: Callable[[sqlite3.Connection], T]) -> T:
         """Run `work` as one transaction. Raises NotNow if the disk is full or fails."""
         return await asyncio.get_running_loop().run_in_executor(self._thread, self._run, work)
 
-    def _run(self, work: Callable[[sqlite3.Connection], _T]) -> _T:
+    def _run[T](self, work: Callable[[sqlite3.Connection], T]) -> T:
         try:
             with self._connection:
                 self._connection.execute("begin")

@@ -17,7 +17,6 @@ from functools import partial
 from pathlib import Path
 from statistics import fmean, stdev
 from types import MappingProxyType
-from typing import TypeVar
 
 import click
 import psutil
@@ -34,12 +33,11 @@ _TIMEOUT_S = 120.0
 _WARM_UP_S = 10
 _SWITCH_S = 1.5
 """The unmeasured pause after each switch of the feature."""
-_Command = TypeVar("_Command", bound=Callable[..., None])
 
 Round = dict[str, float]
 
 
-def options(command: _Command) -> _Command:
+def options[Command: Callable[..., None]](command: Command) -> Command:
     """Add the click options that all alternating benchmarks share."""
     seconds, minutes = click.IntRange(1, 10), click.IntRange(2)
     for option in (

@@ -9,7 +9,6 @@ import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TypeVar
 
 import click
 from rich.console import Console
@@ -27,7 +26,6 @@ _INTERRUPTS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _DRAIN_S = 1800.0
 _FILE_COLUMNS = 220
 """The tables' width when standard output is not a terminal."""
-_Binaries = TypeVar("_Binaries", PostgresBinaries, MysqlBinaries)
 
 dir_option = click.option(
     "--dir",
@@ -64,9 +62,9 @@ def fresh_mysql(
 
 
 @contextlib.contextmanager
-def _fresh(
-    find: Callable[[Path], _Binaries], directory: Path, options: Sequence[str]
-) -> Iterator[tuple[_Binaries, Boreal, dict[str, object]]]:
+def _fresh[Binaries: (PostgresBinaries, MysqlBinaries)](
+    find: Callable[[Path], Binaries], directory: Path, options: Sequence[str]
+) -> Iterator[tuple[Binaries, Boreal, dict[str, object]]]:
     require_disk(directory)
     metadata: dict[str, object] = {
         "date": datetime.now(UTC).isoformat(timespec="seconds"),

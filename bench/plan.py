@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import NamedTuple, TypeVar
-
-_Work = TypeVar("_Work")
+from typing import NamedTuple
 
 
 class Script(StrEnum):
@@ -131,9 +129,9 @@ class Plan:
         """Yield each run of a bulk task on a system, in execution order."""
         return (BulkTurn(*turn) for turn in self._in_turn(self.chores, self.bulk_systems))
 
-    def _in_turn(
-        self, works: Sequence[_Work], systems: Sequence[SystemName]
-    ) -> Iterator[tuple[int, _Work, SystemName]]:
+    def _in_turn[Work](
+        self, works: Sequence[Work], systems: Sequence[SystemName]
+    ) -> Iterator[tuple[int, Work, SystemName]]:
         for number in range(self.rounds):
             for place, work in enumerate(works):
                 first = (number + place) % len(systems)

@@ -154,7 +154,7 @@ def _compared(sides: Mapping[str, list[float]]) -> Iterator[str]:
     yield f"{median(sides['proxy']):.0f} a second"
     for ours, theirs in (("proxy", "pgbouncer"), ("proxy", "endpoint"), ("md5", "endpoint")):
         if ours in sides and theirs in sides:
-            ratios = sorted(map(truediv, sides[ours], sides[theirs]))
+            ratios = sorted(map(truediv, sides[ours], sides[theirs], strict=False))
             yield f"{ours} {median(ratios):.2f} × {theirs} ({ratios[0]:.2f} to {ratios[-1]:.2f})"
 
 

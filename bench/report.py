@@ -8,15 +8,13 @@ import statistics
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from rich.table import Table
 
 from bench.accounting import Kind
 from bench.plan import BASELINE, Cell, SystemName
 from bench.runner import Cost, Failure, Measurement, Outcome
-
-_Outcome = TypeVar("_Outcome", Measurement, Outcome)
 
 _NOISE_SHARE = 0.10
 """The fraction of the machine that other work may use before the report warns."""
@@ -240,10 +238,10 @@ def write_json(text: str, path: Path) -> None:
     scratch.rename(path)
 
 
-def _by_cell(
-    outcomes: Iterable[_Outcome], titles: Mapping[SystemName, str]
-) -> list[tuple[Cell, list[_Outcome]]]:
-    cells: dict[Cell, list[_Outcome]] = {}
+def _by_cell[Row: (Measurement, Outcome)](
+    outcomes: Iterable[Row], titles: Mapping[SystemName, str]
+) -> list[tuple[Cell, list[Row]]]:
+    cells: dict[Cell, list[Row]] = {}
     for outcome in outcomes:
         cells.setdefault(outcome.cell, []).append(outcome)
     order = list(titles)

@@ -6,7 +6,7 @@ import os
 import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import LiteralString, TypeVar
+from typing import LiteralString
 
 from bench import accounting, bulk, load
 from bench.accounting import Kind, Usages
@@ -29,9 +29,6 @@ _SETTINGS: LiteralString = (
     "'wal_level', 'wal_compression', 'wal_consistency_checking', 'wal_buffers', 'max_wal_size', "
     "'checkpoint_timeout', 'autovacuum', 'max_connections', 'synchronous_standby_names')"
 )
-
-
-_Result = TypeVar("_Result")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -204,9 +201,9 @@ class Runner:
         )
         return BulkMeasurement(**turn._asdict(), took_s=took_s, cost=cost)
 
-    def _with_cost(
-        self, system: System, what: str, work: Callable[[], _Result]
-    ) -> tuple[_Result, Cost]:
+    def _with_cost[Result](
+        self, system: System, what: str, work: Callable[[], Result]
+    ) -> tuple[Result, Cost]:
         """Run the work on an idle system, and return its result and cost."""
         self._settle(system)
         wal_before, shipped_before = _log_position(system), system.shipped_bytes()

@@ -24,7 +24,6 @@ from dataclasses import asdict, dataclass
 from functools import partial
 from pathlib import Path
 from statistics import linear_regression
-from typing import TypeVar
 
 import click
 import psutil
@@ -69,7 +68,6 @@ pgbench's.
 _MYSQL_RATE = 300
 """The default transactions per second for MySQL, whose readers cannot follow a saturating load."""
 _NODE = re.compile(r"sn-\d+")
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -164,7 +162,7 @@ class Verdict:
 # --- evaluation: pure -----------------------------------------------------------------------------
 
 
-def downsample(items: Sequence[_T], most: int = MAX_SAMPLES) -> Sequence[_T]:
+def downsample[T](items: Sequence[T], most: int = MAX_SAMPLES) -> Sequence[T]:
     """Return at most `most` evenly spaced items, including the last."""
     step = -(-len(items) // most) or 1
     return items[::-1][::step][::-1]
@@ -333,7 +331,7 @@ def _status(pid: int) -> dict[str, int]:
     """The sizes in /proc/PID/status (proc(5)), in bytes; empty once it has ended."""
     try:
         text = Path(f"/proc/{pid}/status").read_text()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return {}
     pairs = (line.split() for line in text.splitlines() if line.endswith(" kB"))
     return {words[0].rstrip(":"): 1024 * int(words[1]) for words in pairs}

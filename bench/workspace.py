@@ -83,5 +83,5 @@ def _end_processes_in(directory: Path) -> None:
 def _works_in(process: psutil.Process, directory: Path) -> bool:
     try:
         return Path(process.cwd()).is_relative_to(directory)
-    except (psutil.Error, FileNotFoundError):
+    except psutil.Error, FileNotFoundError:
         return False

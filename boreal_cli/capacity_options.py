@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from boreal.errors import BadUsage
 from boreal.model.capacity import MAX_ACU, STEP_ACU, CapacityRange, InstanceCapacity, Kind
 
-_F = TypeVar("_F", bound=Callable[..., Any])
 _RANGE_HELP = (
     "Make the instances serverless: their CPU and memory scale with the load, within this range of "
     "Aurora capacity units (ACUs), such as 0.5:16. One ACU is 2 GiB of memory and a quarter of a "
@@ -44,6 +43,6 @@ class _Range(click.ParamType):  # type: ignore[type-arg]  # generic only in newe
             self.fail(error.message, param, ctx)
 
 
-def capacity_option(default: str = "unlimited") -> Callable[[_F], _F]:
+def capacity_option[F: Callable[..., Any]](default: str = "unlimited") -> Callable[[F], F]:
     """The decorator for the option `--capacity MIN:MAX`. `default` is for the help text."""
     return click.option("--capacity", type=_Range(), help=f"{_RANGE_HELP}  [default: {default}]")

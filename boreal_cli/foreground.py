@@ -164,7 +164,7 @@ async def _is_ready(data_dir: Path) -> bool:
                     for each in status.instances
                 )
             entry = await control.catalog.get("")
-    except (BorealError, TimeoutError):
+    except BorealError, TimeoutError:
         return False
     return entry.spec.power != ClusterSpec.RUNNING or is_secondary(entry)
 

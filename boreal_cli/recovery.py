@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from datetime import UTC, datetime
-from typing import Final, TypeVar
+from typing import Final
 
 from boreal.client.control import Place, RemoteCluster, connect, of_control_plane
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
@@ -22,7 +22,6 @@ from boreal_cli import aws_recovery
 _RESTART_S: Final = 10.0
 _POLL_S: Final = 0.1
 
-_T = TypeVar("_T")
 Echo = Callable[[str], None]
 
 
@@ -69,13 +68,13 @@ async def _recover(place: Place, echo: Echo, *, force: bool) -> RecoverResponse:
         return result
 
 
-async def _across_restart(call: Callable[[], Awaitable[_T]]) -> _T:
+async def _across_restart[T](call: Callable[[], Awaitable[T]]) -> T:
     """Retry a call while the control plane restarts into or out of its recovery mode."""
     timeout = LoadAwareTimeout(_RESTART_S)
     while True:
         try:
             return await call()
-        except (RecoveryNeeded, Unreachable, UnknownOutcome):
+        except RecoveryNeeded, Unreachable, UnknownOutcome:
             if timeout.is_over():
                 raise
         await asyncio.sleep(_POLL_S)

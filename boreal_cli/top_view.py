@@ -43,6 +43,7 @@ _MARKS: Final = tuple(
         _Mark,
         ("red", "blue", "yellow", "magenta", "cyan", "dark_orange", "pink1", "slate_blue1"),
         "▒░#+=xo*",
+        strict=False,
     )
 )
 

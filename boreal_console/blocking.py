@@ -6,17 +6,14 @@ import asyncio
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import TypeVar
-
-_T = TypeVar("_T")
 
 
-def in_daemon_thread(function: Callable[[], _T]) -> asyncio.Future[_T]:
+def in_daemon_thread[T](function: Callable[[], T]) -> asyncio.Future[T]:
     """Run a blocking function in a daemon thread, and return a future of its result.
 
     Unlike with `asyncio.to_thread`, the process can exit while the function runs.
     """
-    outcome: Future[_T] = Future()
+    outcome: Future[T] = Future()
     outcome.set_running_or_notify_cancel()
 
     def run() -> None:

@@ -5,14 +5,13 @@ from __future__ import annotations
 import time
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from boreal.client.aws import AwsClient
 from boreal_console.selection import Selection
 
 Points = Sequence[tuple[float, float | None]]
 _PERIODS_S: Final = {"5m": 10, "15m": 30, "1h": 60, "6h": 300, "24h": 900, "7d": 3600}
-_Key = TypeVar("_Key")
 
 
 class Metric(NamedTuple):
@@ -33,9 +32,9 @@ def periods(selection: Selection) -> range:
     return range(end_s - selection.range_s, end_s, period_s)
 
 
-def fetch(
-    client: AwsClient, wanted: Mapping[_Key, Metric], times: range, statistic: str = "Average"
-) -> dict[_Key, Points]:
+def fetch[Key](
+    client: AwsClient, wanted: Mapping[Key, Metric], times: range, statistic: str = "Average"
+) -> dict[Key, Points]:
     """Fetch each metric's value for each period; no points if it has no data. The call blocks."""
     if not wanted:
         return {}

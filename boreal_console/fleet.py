@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from boreal.client.aws import AwsClient
 from boreal.client.control import ControlClient, Place
@@ -32,7 +32,6 @@ BRANCH: Final = "branch:"
 """The prefix of a DBClusterIdentifier that stands for a branch. One that stands for an RDS instance
 has the prefix STANDALONE.
 """
-_T = TypeVar("_T")
 _READ_S: Final = 10.0
 
 
@@ -153,7 +152,7 @@ class Fleet:
         names = (*config.fleet.storage_names, *instances)
         return {each: look(config.home_of(each), each).state for each in names}
 
-    async def with_aws(self, work: Callable[[AwsClient], _T], within_s: float = _READ_S) -> _T:
+    async def with_aws[T](self, work: Callable[[AwsClient], T], within_s: float = _READ_S) -> T:
         """Run blocking calls of the AWS API in a thread, with a timeout. Raises BorealError."""
         client = self.aws_client()
         try:

@@ -157,7 +157,7 @@ class _Frame:
             await asyncio.wait_for(self._tab.fleet.with_aws(_ping), _PING_S)
         except BadUsage as error:
             problem = notice(sentence(error.message))
-        except (BorealError, TimeoutError):
+        except BorealError, TimeoutError:
             message = "The AWS API does not answer. Load, metrics, logs and cost need it."
             problem = notice(message, BAD, self._restart("aws", "the AWS API"))
         return self._found("AWS API", problem)

@@ -51,9 +51,9 @@ class _Finder:
     def find_spec(
         self,
         fullname: str,
-        path: "Sequence[str] | None" = None,  # noqa: ARG002 (other finders pass these by name)
-        target: "ModuleType | None" = None,  # noqa: ARG002
-    ) -> "ModuleSpec | None":
+        path: Sequence[str] | None = None,  # noqa: ARG002 (other finders pass these by name)
+        target: ModuleType | None = None,  # noqa: ARG002
+    ) -> ModuleSpec | None:
         if fullname not in PRIVATE_PACKAGES and fullname != "boreal":
             return None
         if not self._is_preferred and self._leaves_to_others(fullname):
@@ -89,7 +89,7 @@ def _user_has(name: str) -> bool:
     return False
 
 
-def _has_code(namespace: "ModuleSpec") -> bool:
+def _has_code(namespace: ModuleSpec) -> bool:
     return any(
         file.endswith(".py")
         for directory in namespace.submodule_search_locations or ()

@@ -75,9 +75,7 @@ async def _unpack(spec: str, scratch: Path) -> None:
     channel = rattler.Channel(os.environ.get("BOREAL_CONDA_CHANNEL") or "conda-forge")
     client = rattler.Client.default_client(timeout=_TIMEOUT_S)
     gateway = rattler.Gateway(cache_dir=scratch / "index", client=client)
-    (records,) = await gateway.query(
-        [channel], [rattler.Platform.current()], [spec], recursive=False
-    )
+    (records,) = await gateway.query([channel], [rattler.Subdir.current()], [spec], recursive=False)
     await rattler.install(
         [max(records)],
         target_prefix=scratch / "prefix",

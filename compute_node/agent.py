@@ -440,7 +440,7 @@ def _capacity(response: control_pb2.ComputeHeartbeatResponse) -> CapacityRange |
 def _scale_down_delay_s(settings: Mapping[str, str]) -> int:
     try:
         return parse_scale_down(settings[SCALE_DOWN_SETTING])
-    except (KeyError, BadUsage):
+    except KeyError, BadUsage:
         return DEFAULT_SCALE_DOWN_S
 
 

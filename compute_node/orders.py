@@ -74,7 +74,7 @@ def order_from_wire(wire: control_pb2.Order) -> Order:
     """Decode an order. Raises MalformedRequest for an unknown kind."""
     try:
         kind = OrderKind[control_pb2.Order.Kind.Name(wire.kind)]
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise MalformedRequest(f"unknown order kind {wire.kind}") from None
     return Order(
         kind=kind,

@@ -103,7 +103,7 @@ def is_stopped(pid: int) -> bool:
     """Whether a signal has stopped the process. Much cheaper than asking psutil."""
     try:
         return read_proc(f"{pid}/stat").rpartition(b")")[2].startswith(b" T")
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False
 
 
@@ -135,7 +135,7 @@ def _running_in(directory: Path, program: str) -> list[psutil.Process]:
             if where != home or (entry / "exe").readlink().name.removesuffix(_DELETED) != program:
                 continue
             process = psutil.Process(int(entry.name))
-        except (OSError, psutil.NoSuchProcess):  # it has exited, or belongs to another user
+        except OSError, psutil.NoSuchProcess:  # it has exited, or belongs to another user
             continue
         found.append(process)
     return found

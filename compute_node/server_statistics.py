@@ -5,25 +5,24 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Final, Generic, NoReturn, TypeVar
+from typing import Final, NoReturn
 
-_T = TypeVar("_T")
 _EVERY_S: Final = 5.0
 """The interval of regular polls. Scrapes come every 15 seconds or so."""
 
 
-class Poller(Generic[_T]):
+class Poller[T]:
     """Polls a server's statistics, one poll at a time: on request, and regularly if it is
     scraped.
     """
 
-    def __init__(self, poll: Callable[[], Awaitable[_T | None]], *, regularly: bool) -> None:
+    def __init__(self, poll: Callable[[], Awaitable[T | None]], *, regularly: bool) -> None:
         """Get the statistics from `poll`, which returns None if the server does not answer."""
         self._poll = poll
         self._every_s = _EVERY_S if regularly else None
         self._wanted = asyncio.Event()
         self._polled = asyncio.Event()
-        self.latest: _T | None = None
+        self.latest: T | None = None
         """The latest statistics, or None until the first result."""
         if regularly:
             self._wanted.set()

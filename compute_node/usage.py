@@ -131,7 +131,7 @@ class UsageMeter:
             # In this order, a child that exits meanwhile is counted late rather than twice.
             cpu_s, user_s = _reaped_children_s(pid)
             pids = (pid, *_children(pid))
-        except (OSError, psutil.Error):  # it has exited
+        except OSError, psutil.Error:  # it has exited
             return []
         found = []
         for each in pids:

@@ -60,7 +60,7 @@ class ClusterStorage:
         The same object is returned as long as they do not change.
         """
         group, nodes = self._coordinator.group, self._nodes.registry.nodes
-        if not all(map(is_, (group, nodes), self._members_of)):
+        if not all(map(is_, (group, nodes), self._members_of, strict=False)):
             members = group.members.items() if group else ()
             now = tuple(wire.storage_node(nodes[name].member, since) for name, since in members)
             self._members_of = group, nodes

@@ -11,7 +11,7 @@ import ssl
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple, TypeVar, cast
+from typing import Final, NamedTuple, cast
 
 from boreal.rpc.via import host_for
 
@@ -22,7 +22,6 @@ _KEEPALIVE: Final = {socket.TCP_KEEPIDLE: 60, socket.TCP_KEEPINTVL: 10, socket.T
 
 Read = Callable[[int], Awaitable[bytes]]
 """An async function that reads exactly the given number of bytes, or raises OSError."""
-_C = TypeVar("_C", bound="Connection")
 
 
 def _nothing() -> None:
@@ -269,7 +268,7 @@ class RawSocket:
         )
         return made
 
-    async def into_server(self, made: _C, tls: ssl.SSLContext | None) -> _C:
+    async def into_server[C: "Connection"](self, made: C, tls: ssl.SSLContext | None) -> C:
         """Hand this socket, which leads to the database, over to the connection object `made`, and
         return that. With `tls` there is a TLS handshake first. Raises OSError.
         """

@@ -7,7 +7,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from enum import Enum, auto
 from functools import partial
-from typing import Final, Generic, TypeVar, cast
+from typing import Final, cast
 
 from db_proxy.connection import BUFFER_BYTES, Connection, Key, Server, Settings
 from db_proxy.credentials import text_of
@@ -28,8 +28,6 @@ _LOST: Final = (
 
 _CANCELLED: Final = Rejection(CANCELLED, "canceling statement due to user request")
 
-_S = TypeVar("_S", bound=Server)
-
 
 class State(Enum):
     """The state of a client's session.
@@ -46,13 +44,7 @@ class State(Enum):
     CLOSED = auto()
 
 
-_READY: Final = State.READY
-"""An alias for speed: Python 3.11 takes as long to look up an enum's member as to call a
-function.
-"""
-
-
-class Session(ABC, Generic[_S]):
+class Session[S: Server](ABC):
     """The part of a client's session that both protocols share: it borrows a pooled connection for
     each transaction. It is a `Borrower`.
 
@@ -68,13 +60,13 @@ class Session(ABC, Generic[_S]):
         self._login_state: dict[str, bytes] = {}
         self.is_pinned = False
         self._client = client
-        self._server: _S | None = None
-        self._last_server: _S | None = None
+        self._server: S | None = None
+        self._last_server: S | None = None
         self._continues = False
         """Whether the borrowed connection ran this session's last statement, and no other session's
         since.
         """
-        self._state = _READY
+        self._state = State.READY
         self._input = b""
         self._active_at = endpoint.shared.now
         self._preparing: asyncio.Task[None] | None = None
@@ -112,7 +104,7 @@ class Session(ABC, Generic[_S]):
     def _send_fatal(self, rejection: Rejection) -> None:
         """Tell the client why it is disconnected, if an error can be sent now."""
 
-    def _attached(self, server: _S) -> None:
+    def _attached(self, server: S) -> None:  # noqa: B027
         """Prepare a connection that the session has just borrowed. A protocol may override this
         hook.
         """
@@ -152,12 +144,12 @@ class Session(ABC, Generic[_S]):
         """Forward waiting requests, release the connection if possible, and adjust flow control."""
         server, client = self._server, self._client
         is_blocked = client.is_congested or (server is not None and server.is_congested)
-        if self._input and self._state is _READY and not is_blocked:
+        if self._input and self._state is State.READY and not is_blocked:
             try:
                 self._forward_requests()
             except Rejection as rejection:
                 self.fail(rejection)
-        if self._server and self._state is _READY and self._may_release():
+        if self._server and self._state is State.READY and self._may_release():
             self._release()
         if (has_room := len(self._input) < BUFFER_BYTES) != client.is_reading:
             client.set_reading(wanted=has_room)
@@ -167,7 +159,7 @@ class Session(ABC, Generic[_S]):
         shared = self.endpoint.shared
         if shared.now - self._active_at <= shared.config.idle_client_timeout_s:
             return
-        is_served = self._state is not _READY or self._awaits_database()
+        is_served = self._state is not State.READY or self._awaits_database()
         if is_served and not self._client.is_congested:
             self._active_at = shared.now
         else:
@@ -193,10 +185,10 @@ class Session(ABC, Generic[_S]):
         if self._preparing:
             self._preparing.cancel()
         if server := self._server:
-            if state is _READY and self._is_between_transactions():
+            if state is State.READY and self._is_between_transactions():
                 server.is_reusable &= not self.is_pinned
                 self._release()
-            elif state is _READY and self._will_get_response():
+            elif state is State.READY and self._will_get_response():
                 server.is_reusable = False
                 server.set_reading(wanted=True)
                 self.endpoint.pool.abandon(server)
@@ -223,32 +215,32 @@ class Session(ABC, Generic[_S]):
 
     # --- the database connection -------------------------------------------------------------
 
-    def _borrow(self) -> _S | None:
+    def _borrow(self) -> S | None:
         """Return the session's connection, borrowing one if necessary.
 
         If it returns None, the session must wait, and `_forward_requests` is called again later.
         """
         if self._server is None:
             if server := self.endpoint.pool.borrow(self, self._last_server):
-                self._attach(cast("_S", server))
+                self._attach(cast("S", server))
             else:
                 self._state = State.WAITING
-        return self._server if self._state is _READY else None
+        return self._server if self._state is State.READY else None
 
     def granted(self, server: Server) -> None:
         """Take the connection that the session waited for, and continue with its requests."""
-        self._state = _READY
-        self._attach(cast("_S", server))
+        self._state = State.READY
+        self._attach(cast("S", server))
         self._advance()
 
     def denied(self, rejection: Rejection) -> None:
         """Answer the waiting request with an error, because the pool has no connection for it."""
         self.endpoint.log("WARN", self.id, rejection.message)
-        self._state = _READY
+        self._state = State.READY
         self._reject_request(rejection)
         self._advance()
 
-    def _attach(self, server: _S) -> None:
+    def _attach(self, server: S) -> None:
         self._continues = server is self._last_server and server.last_session == self.id
         self._server = self._last_server = server
         server.last_session = self.id
@@ -274,7 +266,7 @@ class Session(ABC, Generic[_S]):
     def _from_server(self, data: bytes) -> None:
         self._active_at = self.endpoint.shared.now
         self._forward_responses(data)
-        if self._client.is_congested and self._server and self._state is _READY:
+        if self._client.is_congested and self._server and self._state is State.READY:
             self._server.set_reading(wanted=False)
         self._advance()
 
@@ -286,7 +278,7 @@ class Session(ABC, Generic[_S]):
             self.fail(Rejection(CONNECTION_LOST, _LOST))
 
     def _is_ready(self) -> bool:
-        return self._state is _READY
+        return self._state is State.READY
 
     def _prepare(self, work: Callable[[], Awaitable[object]]) -> None:
         """Suspend the client's session while `work` runs the proxy's own statements.
@@ -298,7 +290,7 @@ class Session(ABC, Generic[_S]):
             self._server.on_data = self._server.buffer
         self._preparing = asyncio.create_task(self._run_own(self._server, work))
 
-    async def _run_own(self, server: _S | None, work: Callable[[], Awaitable[object]]) -> None:
+    async def _run_own(self, server: S | None, work: Callable[[], Awaitable[object]]) -> None:
         try:
             async with asyncio.timeout(_PREPARE_S):
                 await work()
@@ -309,12 +301,12 @@ class Session(ABC, Generic[_S]):
             if server:
                 server.close()
         if self._state is State.PREPARING:
-            self._state, self._preparing = _READY, None
+            self._state, self._preparing = State.READY, None
             if server:
                 server.on_data = self._from_server
                 if server.take_buffered():  # the database is about to end it
                     server.close()
-            if self._is_cancelled and self._state is _READY:
+            if self._is_cancelled and self._state is State.READY:
                 self._is_cancelled = False
                 if self._may_release():
                     self._release()

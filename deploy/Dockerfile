@@ -8,7 +8,7 @@
 ARG DEBIAN=bookworm
 
 # --- Boreal's source, with the C apart: a change to Python code then compiles no C -----------------
-FROM python:3.11-slim-bookworm AS source
+FROM python:3.14-slim-bookworm AS source
 WORKDIR /python
 COPY aws_api/ aws_api/
 COPY boreal/ boreal/
@@ -32,7 +32,7 @@ RUN set -eu; \
     mv $services boreal_packages
 
 # --- the Python packages that Boreal depends on ----------------------------------------------------
-FROM python:3.11-slim-bookworm AS dependencies
+FROM python:3.14-slim-bookworm AS dependencies
 ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_CACHE_DIR=1 PIP_ROOT_USER_ACTION=ignore
 WORKDIR /source
 COPY deploy/wheels/ /wheels/
@@ -52,7 +52,7 @@ print(*project["dependencies"], *extra["container"], *extra["console"], *extra["
     fi; \
     python3 -m pip --python /opt/boreal install --quiet --no-compile \
         --requirement /needed.txt --constraint constraints.txt; \
-    python3 prune.py packages /opt/boreal/lib/python3.11/site-packages; \
+    python3 prune.py packages /opt/boreal/lib/python3.14/site-packages; \
     python3 -m compileall -q -j 0 /opt/boreal/lib
 
 # --- those, with Boreal's C libraries, its metadata and the `boreal` command -----------------------
@@ -95,7 +95,7 @@ RUN set -eu; \
         $ENGINE_VERSIONS
 
 # --- the system, with Aurora's locale --------------------------------------------------------------
-FROM python:3.11-slim-${DEBIAN} AS system
+FROM python:3.14-slim-${DEBIAN} AS system
 ARG DEBIAN_PACKAGES=""
 RUN set -eu; \
     packages="locales $DEBIAN_PACKAGES"; \
@@ -120,7 +120,7 @@ RUN groupadd --gid 10001 boreal \
 COPY --from=libraries /opt/boreal /opt/boreal
 COPY --from=engines /engines /opt/boreal
 COPY --from=builds /opt/boreal/builds /opt/boreal/builds
-COPY --from=source /python /opt/boreal/lib/python3.11/site-packages
+COPY --from=source /python /opt/boreal/lib/python3.14/site-packages
 ARG ENGINE_VERSIONS=""
 # The engine directory is filled here, because it is read-only at run time.
 RUN set -eu; \

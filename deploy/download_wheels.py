@@ -13,8 +13,8 @@ _EXTRAS = ("container", "aws-cli", "compiler", "console", "warehouse")
 
 def main(directory: Path) -> int:
     """Replace the directory's wheels, and return pip's exit code."""
-    if sys.version_info[:2] != (3, 11):
-        sys.exit("Python 3.11 is needed: it is the image's")
+    if sys.version_info[:2] != (3, 14):
+        sys.exit("Python 3.14 is needed: it is the image's")
     file = tomllib.loads(Path("pyproject.toml").read_text())
     needed = ["cmake", "ninja", *file["build-system"]["requires"], *file["project"]["dependencies"]]
     for extra in _EXTRAS:  # the upgrade test runs this in a release that has fewer

@@ -109,7 +109,7 @@ class Application:
             with closing(connection):
                 connection.request("GET", "/metrics")
                 text = connection.getresponse().read().decode()
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return []
         return [each for its in text_string_to_metric_families(text) for each in its.samples]
 

@@ -46,5 +46,5 @@ def _scrape(port: int) -> list[Sample]:
             connection.request("GET", "/metrics")
             text = connection.getresponse().read().decode()
         return [each for family in text_string_to_metric_families(text) for each in family.samples]
-    except (OSError, HTTPException, ValueError):
+    except OSError, HTTPException, ValueError:
         return []

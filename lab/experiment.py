@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 from boreal.errors import BadUsage
 from boreal.model.capacity import (
@@ -48,7 +48,6 @@ COMMAND = "command"
 """The kind of workload that runs a shell command."""
 _MAX_WORKLOADS = 10
 _MIN_CACHE_MIB = 16
-_T = TypeVar("_T")
 _FIELDS = (
     *("description", "cluster", "regions", "duration"),
     *("application", "workloads", "faults", "expectations"),
@@ -310,7 +309,7 @@ def _check_faults(experiment: Experiment, faults: Value) -> None:
         )
 
 
-def _parsed(value: Value, read_by: Callable[[str], _T]) -> _T:
+def _parsed[T](value: Value, read_by: Callable[[str], T]) -> T:
     """Parse a value's text with `read_by`, and add the file and line to any BadUsage."""
     text = value.text()
     try:

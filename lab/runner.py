@@ -11,7 +11,6 @@ from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
-from typing import TypeVar
 
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BadUsage, BorealError, ProcessFailed
@@ -55,7 +54,6 @@ _POLL_S = 0.1
 _ROLES_S = 0.5
 
 Clock = Callable[[], float]
-_T = TypeVar("_T")
 
 
 def unsupported(experiment: Experiment, engine: str) -> str:
@@ -235,12 +233,12 @@ class _InstanceSampler:
 
 
 @contextmanager
-def sampled(sample: Callable[[], _T], clock: Clock) -> Iterator[list[tuple[float, _T]]]:
+def sampled[T](sample: Callable[[], T], clock: Clock) -> Iterator[list[tuple[float, T]]]:
     """Call `sample` periodically in a thread during the block, and yield a list of its results.
 
     The list gets (time, result) whenever the result changes.
     """
-    changes: list[tuple[float, _T]] = []
+    changes: list[tuple[float, T]] = []
     over = threading.Event()
 
     def watch() -> None:

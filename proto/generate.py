@@ -15,9 +15,9 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 STUBS = ROOT / "boreal" / "rpc" / "generated"
-GENERATOR = "grpcio-tools==1.71.0"
-"""The pinned package that generates the stubs. It has protobuf 5.29, and no wheel for Python
-3.14.
+GENERATOR = "grpcio-tools==1.75.1"
+"""The pinned package that generates the stubs. It has protobuf 6.31, and no wheel for Python
+3.15.
 """
 
 
@@ -29,7 +29,7 @@ def generate(into: Path) -> None:
     outputs += [f"--{kind}_out=quiet:{into}" for kind in ("mypy", "mypy_grpc")]
     subprocess.run(
         [
-            *(ROOT / "build_support" / "uv.sh", plugins, "tool", "run", "--python=>=3.11,<3.14"),
+            *(ROOT / "build_support" / "uv.sh", plugins, "tool", "run", "--python=3.14"),
             *(f"--from={GENERATOR}", "python", "-m", "grpc_tools.protoc"),
             f"-Iboreal/rpc/generated={ROOT / 'proto'}",
             *outputs,

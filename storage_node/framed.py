@@ -6,7 +6,7 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, cast
 
 from google.protobuf.message import DecodeError
 
@@ -18,16 +18,15 @@ from boreal.rpc.frames import MAX_FRAME_BYTES, FrameReader
 MAX_CONNECTIONS = 256
 
 _log = logs.Log()
-_Request = TypeVar("_Request")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StreamSpec(Generic[_Request]):
+class StreamSpec[Request]:
     """A framed stream's request type and buffer limits."""
 
     name: str
     """The name of the call that the stream carries, for error and log messages."""
-    decode: Callable[[bytes], _Request]
+    decode: Callable[[bytes], Request]
     """Parses one request message, and raises DecodeError if it is malformed."""
     limit_bytes: int = MAX_FRAME_BYTES
     """The maximum size of a request."""
@@ -78,7 +77,7 @@ class FramedServer:
             await self._listener.wait_closed()
 
 
-class FramedConnection(asyncio.Protocol, ABC, Generic[_Request]):
+class FramedConnection[Request](asyncio.Protocol, ABC):
     """The server side of one client's connection to a framed stream.
 
     Memory is bounded: a partial frame by the stream's limit, and responses by pausing reads while
@@ -88,14 +87,14 @@ class FramedConnection(asyncio.Protocol, ABC, Generic[_Request]):
 
     transport: asyncio.Transport
 
-    def __init__(self, spec: StreamSpec[_Request], server: FramedServer) -> None:
+    def __init__(self, spec: StreamSpec[Request], server: FramedServer) -> None:
         self._spec = spec
         self._server = server
         self._connections = server.open
         self._frames = FrameReader(spec.name, spec.limit_bytes)
 
     @abstractmethod
-    def received(self, requests: Sequence[_Request], refusal: BorealError | None) -> None:
+    def received(self, requests: Sequence[Request], refusal: BorealError | None) -> None:
         """Handle requests that arrived together, in order. Must not raise.
 
         `refusal` is the error for the malformed input that followed them. The connection then

@@ -210,7 +210,7 @@ def git(*arguments: str, root: Path = TESTS.parent) -> list[str]:
     command = ("git", "-c", "core.quotePath=false", *arguments)
     try:
         done = subprocess.run(command, cwd=root, capture_output=True, text=True, check=True)
-    except (FileNotFoundError, subprocess.CalledProcessError):
+    except FileNotFoundError, subprocess.CalledProcessError:
         return []
     return done.stdout.splitlines()
 

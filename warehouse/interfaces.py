@@ -61,7 +61,7 @@ class Snapshot(Protocol):
     end: Position
     estimated_rows: int
 
-    def rows(self) -> AsyncGenerator[pa.RecordBatch, None]:
+    def rows(self) -> AsyncGenerator[pa.RecordBatch]:
         """Yield the rows in batches of a bounded size, with every column as strings."""
 
 
@@ -77,9 +77,7 @@ class Source(Protocol):
         Returns the new position and the tables as of it. Raises DatabaseMissing.
         """
 
-    def events(
-        self, after: Position, known: Sequence[Table]
-    ) -> AsyncGenerator[Sequence[Event], None]:
+    def events(self, after: Position, known: Sequence[Table]) -> AsyncGenerator[Sequence[Event]]:
         """Yield the events of the commits after a position, in order. `known` are the tables there.
 
         A transaction can span many of the lists, each of a bounded size. A `Commit` comes at least

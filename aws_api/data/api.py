@@ -6,7 +6,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from aws_api.data.deadline import Deadline
 from aws_api.data.interface import Call, Response, Session, SqlParameters, Target
@@ -14,9 +14,6 @@ from aws_api.data.limits import Limits
 from aws_api.data.pool import Pool
 from aws_api.data.transactions import EndReason, Transaction, Transactions
 from aws_api.wire.errors import AwsError
-
-_T = TypeVar("_T")
-
 
 Databases = Callable[[str, str, str], Awaitable[Target]]
 """A function that resolves a resource ARN, a secret ARN and a database name ("" for the default) to
@@ -176,7 +173,7 @@ class DataApi:
             await self.sweep()
 
 
-async def _job(work: Awaitable[_T], release: Callable[[], Awaitable[None]]) -> _T:
+async def _job[T](work: Awaitable[T], release: Callable[[], Awaitable[None]]) -> T:
     """Await `work` and return its result. Whatever the outcome, `release` its database session."""
     try:
         return await work

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from aws_api.data.interface import Session
 from aws_api.wire.errors import AwsError
 
-_T = TypeVar("_T")
 _CANCEL_S = 5
 """Time that the server gets to cancel a statement before its session is abandoned."""
 _REPEAT_S = 1
@@ -25,9 +24,9 @@ class Deadline:
         self._statement_s = statement_s
         self._continuing: dict[asyncio.Task[Any], Session] = {}
 
-    async def run(
-        self, session: Session, job: Coroutine[Any, Any, _T], *, continues: bool = False
-    ) -> _T:
+    async def run[T](
+        self, session: Session, job: Coroutine[Any, Any, T], *, continues: bool = False
+    ) -> T:
         """Await a job that uses `session` and releases it at its end.
 
         Raises StatementTimeoutException, and cancels the statement unless it `continues`.

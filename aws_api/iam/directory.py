@@ -6,7 +6,7 @@ import base64
 import secrets
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from aws_api.iam import builtin
 from aws_api.iam.entities import IDENTITIES, Entity, IamPolicy, Identity
@@ -18,8 +18,6 @@ from aws_api.wire.errors import AwsError
 Parameters = Mapping[str, Any]
 Result = dict[str, Any]
 
-_E = TypeVar("_E", bound=Entity)
-
 
 @dataclass(frozen=True, slots=True)
 class Directory:
@@ -29,11 +27,11 @@ class Directory:
     clock: Callable[[], float]
     """A function that returns the Unix time."""
 
-    def get(self, kind: type[_E], name: str) -> _E | None:
+    def get[E: Entity](self, kind: type[E], name: str) -> E | None:
         """Look up a user, group, role or policy by its name, ignoring case."""
         return self.records.get(kind, name.lower())
 
-    def named(self, kind: type[_E], parameters: Parameters) -> _E:
+    def named[E: Entity](self, kind: type[E], parameters: Parameters) -> E:
         """Find the entity that a call's `UserName`, `GroupName` or `RoleName` names.
 
         Raises AwsError.
@@ -43,7 +41,7 @@ class Directory:
             raise no_such_entity(f"The {kind.KIND.lower()} with name {name} cannot be found.")
         return found
 
-    def by_arn(self, kind: type[_E], arn: str) -> _E | None:
+    def by_arn[E: Entity](self, kind: type[E], arn: str) -> E | None:
         """Look up a user, group, role or policy by its exact ARN."""
         found = self.get(kind, arn.rpartition("/")[2])
         return found if found and found.arn == arn else None
@@ -73,7 +71,7 @@ class Directory:
             message = f"{kind.KIND} with name {name} already exists."
             raise AwsError("EntityAlreadyExistsException", message)
 
-    def create(self, kind: type[_E], parameters: Parameters, **fields: Any) -> _E:
+    def create[E: Entity](self, kind: type[E], parameters: Parameters, **fields: Any) -> E:
         """Store and return a new IAM user, group, role or policy, with the name, path, description
         and tags of a Create call.
         """

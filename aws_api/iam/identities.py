@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import Final
 
 from aws_api.iam import policy, views
 from aws_api.iam.directory import (
@@ -19,8 +19,6 @@ from aws_api.iam.entities import IamAccessKey, IamGroup, IamRole, IamUser, Ident
 _TRUST_QUOTA: Final = 2048
 _GROUPS_PER_USER: Final = 10
 _DEFAULT_MAX_SESSION_S: Final = 3600
-
-_I = TypeVar("_I", IamUser, IamGroup)
 
 
 def create(kind: type[Identity], directory: Directory, parameters: Parameters) -> Result:
@@ -95,7 +93,9 @@ def update_group(directory: Directory, parameters: Parameters) -> Result:
     return {}
 
 
-def _move(kind: type[_I], directory: Directory, parameters: Parameters) -> tuple[_I, _I]:
+def _move[I: (IamUser, IamGroup)](
+    kind: type[I], directory: Directory, parameters: Parameters
+) -> tuple[I, I]:
     """Store a user or group under its new name and path. Return the old and the new record."""
     old = directory.named(kind, parameters)
     name = parameters.get(f"New{kind.KIND}Name", old.display_name)

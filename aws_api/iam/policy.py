@@ -187,7 +187,7 @@ def malformed(message: str) -> AwsError:
 def _statements(document: str, further_elements: Collection[str]) -> list[Mapping[str, Any]]:
     try:
         content = json.loads(document, object_pairs_hook=_without_duplicates)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise malformed("Syntax errors in policy: it is not JSON.") from None
     _check_elements(content, ("Version", "Id", "Statement"), "The policy")
     if content.get("Version", _VERSIONS[0]) not in _VERSIONS:

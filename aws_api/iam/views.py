@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TypeVar
 from urllib.parse import quote
 
 from aws_api.iam.directory import Parameters, Result
 from aws_api.iam.entities import Entity, IamRole
 from aws_api.rds.describe import at
 from aws_api.tags import listed
-
-_E = TypeVar("_E", bound=Entity)
 
 
 def summary(entity: Entity) -> Result:
@@ -40,6 +37,6 @@ def encoded(document: str) -> str:
     return quote(document, safe="")
 
 
-def under_prefix(entities: Iterable[_E], parameters: Parameters) -> list[_E]:
+def under_prefix[E: Entity](entities: Iterable[E], parameters: Parameters) -> list[E]:
     """The entities whose path starts with a List call's `PathPrefix`."""
     return [each for each in entities if each.path.startswith(parameters.get("PathPrefix", "/"))]

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 COLUMNS: Final = (
     "wait",
@@ -23,7 +23,6 @@ COLUMNS: Final = (
 )
 """The names of the dimension values that make up a row of samples, in order."""
 
-_V = TypeVar("_V")
 _STATEMENT: Final = COLUMNS.index("statement")
 _TOKENIZED: Final = COLUMNS.index("tokenized")
 _EXAMPLES: Final = 3
@@ -44,9 +43,9 @@ class Limits:
     """
 
 
-def fold(
-    rows: Mapping[tuple[_V, ...], int], limits: Limits, other: _V
-) -> Mapping[tuple[_V, ...], int]:
+def fold[V](
+    rows: Mapping[tuple[V, ...], int], limits: Limits, other: V
+) -> Mapping[tuple[V, ...], int]:
     """Merge rows of session counts until they fit the limits. `other` replaces a dropped value."""
     if len(rows) <= min(limits.statements, limits.tokenized) and limits.least_samples == 1:
         return rows
@@ -56,7 +55,7 @@ def fold(
         return rows
     largest = Counter(rows).most_common()
     kept, rest = dict(largest[: limits.rows // 2]), dict(largest[limits.rows // 2 :])
-    steps: list[Callable[[tuple[_V, ...]], tuple[_V, ...]]] = [
+    steps: list[Callable[[tuple[V, ...]], tuple[V, ...]]] = [
         lambda row: (row[0], row[_TOKENIZED], *row[_TOKENIZED:]),
         lambda row: (*row[:3], other, other, *row[5:]),  # host and application
         lambda row: (*row[:3], *[other] * 5),
@@ -69,30 +68,30 @@ def fold(
     return Counter(kept) + Counter(rest)
 
 
-def _merged(
-    rows: Iterable[tuple[tuple[_V, ...], int]], change: Callable[[tuple[_V, ...]], tuple[_V, ...]]
-) -> dict[tuple[_V, ...], int]:
-    merged: dict[tuple[_V, ...], int] = {}
+def _merged[V](
+    rows: Iterable[tuple[tuple[V, ...], int]], change: Callable[[tuple[V, ...]], tuple[V, ...]]
+) -> dict[tuple[V, ...], int]:
+    merged: dict[tuple[V, ...], int] = {}
     for row, count in rows:
         changed = change(row)
         merged[changed] = merged.get(changed, 0) + count
     return merged
 
 
-def _keep_tokenized(
-    rows: Mapping[tuple[_V, ...], int], most: int, other: _V
-) -> Callable[[tuple[_V, ...]], tuple[_V, ...]]:
-    totals: Counter[_V] = Counter()
+def _keep_tokenized[V](
+    rows: Mapping[tuple[V, ...], int], most: int, other: V
+) -> Callable[[tuple[V, ...]], tuple[V, ...]]:
+    totals: Counter[V] = Counter()
     for row, count in rows.items():
         totals[row[_TOKENIZED]] += count
     kept = {value for value, _ in totals.most_common(most)}
     return lambda row: row if row[_TOKENIZED] in kept else (row[0], other, other, *row[3:])
 
 
-def _keep_statements(
-    rows: Mapping[tuple[_V, ...], int], limits: Limits
-) -> Callable[[tuple[_V, ...]], tuple[_V, ...]]:
-    totals: Counter[_V] = Counter()
+def _keep_statements[V](
+    rows: Mapping[tuple[V, ...], int], limits: Limits
+) -> Callable[[tuple[V, ...]], tuple[V, ...]]:
+    totals: Counter[V] = Counter()
     for row, count in rows.items():
         if row[_STATEMENT] != row[_TOKENIZED]:
             totals[row[_STATEMENT]] += count

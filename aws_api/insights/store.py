@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from sqlite3 import Connection
-from typing import Final, NoReturn, TypeVar
+from typing import Final, NoReturn
 
 from aws_api.insights import queries, retention, schema, writing
 from aws_api.insights.samples import Sample, Source
@@ -22,7 +22,6 @@ _BATCH_BYTES: Final = 4 << 20
 """The size at which a batch of waiting samples is written before the next regular flush."""
 _MOST_WAITING_BYTES: Final = 32 << 20
 
-_T = TypeVar("_T")
 _log = logs.Log()
 
 
@@ -53,13 +52,13 @@ class InsightsStore:
         if self._waiting_bytes >= _BATCH_BYTES:
             self._batch_full.set()
 
-    async def read(self, query: Callable[[Connection], _T]) -> _T:
+    async def read[T](self, query: Callable[[Connection], T]) -> T:
         """Flush the waiting samples, run `query` in one transaction, and return its result.
 
         Raises NotNow if the disk fails.
         """
 
-        def run(db: Connection) -> _T:
+        def run(db: Connection) -> T:
             queries.prepare(db)
             return query(db)
 

@@ -58,7 +58,7 @@ def parse(pattern: str) -> Callable[[str], bool]:
     def matches(message: str) -> bool:
         try:
             document = json.loads(message)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return False
         return isinstance(document, dict | list) and test(document)
 

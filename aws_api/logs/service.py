@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from itertools import pairwise
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from aws_api import names, paging
 from aws_api.logs import reading
@@ -16,8 +16,6 @@ from aws_api.rds.context import Parameters, Result
 from aws_api.tags import MAX_TAGS, removed
 from aws_api.wire.errors import AwsError
 from boreal.errors import NotNow
-
-_T = TypeVar("_T")
 
 _CLASS: Final = "STANDARD"
 _PAGE_SIZE: Final = 50
@@ -142,9 +140,9 @@ def _chosen_groups(found: list[str], parameters: Parameters) -> list[str]:
     return [name for name in found if name.startswith(prefix) and part in name]
 
 
-def _paged(
-    found: Sequence[_T], key: Callable[[_T], paging.Key], parameters: Parameters
-) -> tuple[Sequence[_T], str | None]:
+def _paged[T](
+    found: Sequence[T], key: Callable[[T], paging.Key], parameters: Parameters
+) -> tuple[Sequence[T], str | None]:
     most = parameters.get("limit", _PAGE_SIZE)
     return paging.page(
         found,

@@ -7,13 +7,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import accumulate
 from pathlib import Path
-from typing import Final, NoReturn, TypeVar
+from typing import Final, NoReturn
 
 from aws_api.logs.tables import FORMAT, SCHEMA, Event, Tables
 from aws_api.sqlite_file import SqliteFile
 from boreal.system.wall_clock import SettledClock
-
-_T = TypeVar("_T")
 
 LIMIT_BYTES: Final = 192 << 20
 _EXPIRE_EVERY_S: Final = 600
@@ -39,7 +37,7 @@ class LogStore:
         self._clock = clock
         self._limit_bytes = limit_bytes
 
-    async def run(self, work: Callable[[Tables], _T]) -> _T:
+    async def run[T](self, work: Callable[[Tables], T]) -> T:
         """Run `work` as one transaction, in a thread. Raises NotNow if the disk is full."""
         now_ms = int(self._clock() * 1000)
         return await self._file.run(lambda file: work(Tables(file, now_ms, self._limit_bytes)))

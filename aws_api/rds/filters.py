@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from aws_api.names import is_internal, plain
 from aws_api.rds.resources import Resource
 from aws_api.wire.errors import AwsError
-
-_R = TypeVar("_R", bound=Resource)
 
 
 def with_identifier(parameters: Mapping[str, Any], name: str, key: str) -> Mapping[str, Any]:
@@ -38,11 +36,11 @@ def matches(parameters: Mapping[str, Any], values_of: Mapping[str, str]) -> bool
     return True
 
 
-def listed(
-    resources: Iterable[_R],
+def listed[R: Resource](
+    resources: Iterable[R],
     parameters: Mapping[str, Any],
-    values_of: Callable[[_R], Mapping[str, str]],
-) -> list[_R]:
+    values_of: Callable[[R], Mapping[str, str]],
+) -> list[R]:
     """The resources that match a call's filters.
 
     Internal ones are listed only for a filter with an internal identifier, which is how the console

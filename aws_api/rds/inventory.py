@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 from aws_api import names
 from aws_api.rds.attributes import fields_of
@@ -30,8 +30,6 @@ _ARCHIVING_S: Final = 600.0
 """The longest that a new snapshot's status waits for its copy in the archive. Terraform waits twice
 as long.
 """
-_R = TypeVar("_R", Cluster, Snapshot, Instance, Endpoint)
-_T = TypeVar("_T")
 
 
 class Inventory:
@@ -209,18 +207,20 @@ class Inventory:
         return sorted(own, key=lambda each: each.created_at)
 
 
-def _find(resources: Mapping[str, _T], given: str, kind: str) -> _T:
+def _find[T](resources: Mapping[str, T], given: str, kind: str) -> T:
     name = names.plain(given)
     if name not in resources:
         raise AwsError(f"{kind}NotFoundFault", f"{kind} {name} not found.")
     return resources[name]
 
 
-def _by_identifier(resources: Iterable[_R]) -> dict[str, _R]:
+def _by_identifier[R: (Cluster, Snapshot, Instance, Endpoint)](
+    resources: Iterable[R],
+) -> dict[str, R]:
     """Index resources by identifier. Of two with the same, the later by `_precedence` is renamed
     with a suffix.
     """
-    found: dict[str, _R] = {}
+    found: dict[str, R] = {}
     for each in sorted(resources, key=_precedence):
         if each.name in found:
             each.name += _suffix(each)

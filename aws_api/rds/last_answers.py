@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Hashable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from boreal.errors import RecoveryNeeded, UnknownOutcome, Unreachable
 
 _MAX_ANSWERS: Final = 4096
 """The most answers that are cached: a few for each cluster of the largest fleet."""
-
-_T = TypeVar("_T")
 
 
 class LastAnswers:
@@ -19,14 +17,14 @@ class LastAnswers:
     def __init__(self) -> None:
         self._answers: dict[Hashable, Any] = {}
 
-    async def ask(self, key: Hashable, call: Awaitable[_T]) -> _T:
+    async def ask[T](self, key: Hashable, call: Awaitable[T]) -> T:
         """Await a call to the control plane and cache its result under `key`.
 
         In an outage, return the cached result, or raise the call's error if there is none.
         """
         try:
             answer = await call
-        except (Unreachable, UnknownOutcome, RecoveryNeeded):
+        except Unreachable, UnknownOutcome, RecoveryNeeded:
             if key not in self._answers:
                 raise
             answer = self._answers[key]

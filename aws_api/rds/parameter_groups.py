@@ -449,7 +449,7 @@ async def _change(
         for cluster in clusters:
             await _set_or_reset(context, cluster, names, _settings(context, cluster))
             changed.append(cluster)
-    except (BorealError, AwsError):
+    except BorealError, AwsError:
         context.records.put(group)
         for cluster in changed:
             await _undo(context, cluster, names)

@@ -216,7 +216,7 @@ def private_record(context: RdsContext, spec: ClusterSpec, **private: Any) -> It
     try:
         context.change_private(key_of(spec), **private)
         yield
-    except (BadUsage, AwsError):
+    except BadUsage, AwsError:
         if not spec.uid:  # it was to be created
             context.deleted_keys.append(key_of(spec))
         raise
@@ -285,7 +285,7 @@ async def create_cluster(
             if then:
                 await then(cluster)
                 cluster = await context.cluster(fields.name)
-        except (BadUsage, AwsError):
+        except BadUsage, AwsError:
             await context.update(cluster, lambda spec: spec.ClearField("deletion_protection"))
             await context.control.catalog.delete(spec.name, uid=cluster.spec.uid)
             raise

@@ -60,7 +60,7 @@ def _statements(document: str) -> list[dict[str, Any]]:
         raise _invalid(f"it has more than {MAX_CHARACTERS} characters")
     try:
         given = _object(json.loads(document)).get("Statement")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise _invalid("it is not JSON") from None
     if not given:
         raise _invalid("it has no Statement")

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from aws_api.records import FILE, FORMAT, Record, Records
 from aws_api.regions.peers import Peer, Peers
@@ -24,8 +24,6 @@ from boreal.local import aws
 
 _LOCK_ATTEMPTS: Final = 500
 _LOCK_RETRY_S: Final = 0.01
-
-_Kind = TypeVar("_Kind", bound=Record)
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,11 +37,11 @@ class AccountRecords:
     home: Records
     """The store to which new records go."""
 
-    def get(self, kind: type[_Kind], name: str) -> _Kind | None:
+    def get[Kind: Record](self, kind: type[Kind], name: str) -> Kind | None:
         """Return the record of that name, if there is one."""
         return next(filter(None, (each.get(kind, name) for each in self.stores)), None)
 
-    def every(self, kind: type[_Kind]) -> list[_Kind]:
+    def every[Kind: Record](self, kind: type[Kind]) -> list[Kind]:
         """Return all records of a kind, sorted by name."""
         found = {x.name: x for each in reversed(self.stores) for x in each.every(kind)}
         return [found[name] for name in sorted(found)]

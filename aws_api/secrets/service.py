@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from aws_api import paging, tags
 from aws_api.rds import master_user
@@ -22,8 +22,6 @@ from aws_api.secrets.rotation import Rotation
 from aws_api.secrets.store import CURRENT
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError
-
-_T = TypeVar("_T")
 
 _ROTATION_CHECK_S: Final = 10
 _RECOVERY_DAYS: Final = 30
@@ -399,9 +397,9 @@ class SecretsManager:
         return {"RandomPassword": "".join(letters)}
 
 
-def _paged(
-    found: list[_T], key: Callable[[_T], paging.Key], parameters: Parameters, most: int
-) -> tuple[list[_T], dict[str, str]]:
+def _paged[T](
+    found: list[T], key: Callable[[T], paging.Key], parameters: Parameters, most: int
+) -> tuple[list[T], dict[str, str]]:
     """Cut one page from a list, with the next page's token. The model keeps MaxResults above 0."""
     shown, token = paging.page(
         found,

@@ -53,7 +53,7 @@ def _access_policy(name: str, value: str) -> None:
         statements = json.loads(value)["Statement"]
         listed = statements if isinstance(statements, list) else [statements]
         only_allows = all(each["Effect"] == "Allow" for each in listed)
-    except (ValueError, LookupError, TypeError, RecursionError):
+    except ValueError, LookupError, TypeError, RecursionError:
         raise invalid(f"{name} is not a policy document") from None
     if not only_allows:
         raise invalid(

@@ -107,7 +107,7 @@ def resolve(topic: str, subscription: str) -> Policy:
 def _load(text: str) -> object:
     try:
         return json.loads(text or "{}")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise invalid("DeliveryPolicy is not JSON") from None
 
 

@@ -48,7 +48,7 @@ def is_refused(host: str) -> bool:
     address: IPv4Address | IPv6Address
     try:
         address = ip_address(host.partition("%")[0] if ":" in host else socket.inet_aton(host))
-    except (ValueError, OSError):
+    except ValueError, OSError:
         return False
     if isinstance(address, IPv6Address):
         address = address.ipv4_mapped or address

@@ -66,7 +66,7 @@ def _by_protocol(structure: str, text: str) -> dict[str, str]:
         given = json.loads(text)
         texts = {key: given[key] for key in ("default", "http", "https", "sqs") if key in given}
         "".join(texts.values()).encode()  # only strings, and no lone surrogates
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         raise invalid("Message Structure - the message is not a JSON object of strings") from None
     if "default" not in texts:
         raise invalid("Message Structure - No default entry in JSON message body")

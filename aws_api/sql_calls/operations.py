@@ -218,7 +218,7 @@ def _as_json(text: str) -> str:
     """A Lambda function's result as JSON: other text is turned into a JSON string."""
     try:
         json.loads(text or "null", parse_constant=int)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return json.dumps(text, ensure_ascii=False)
     return text
 

@@ -28,7 +28,7 @@ def load_json(body: bytes) -> object:
     """Parse a JSON body. An empty body means {}."""
     try:
         return json.loads(body.decode() or "{}", parse_constant=_refuse_constant)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise InvalidRequest(
             Violation.MALFORMED, "The body is not a JSON document in UTF-8"
         ) from None

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
-from typing import Any, TypeAlias, Union
+from typing import Any
 from urllib.parse import parse_qsl
 
 from botocore.model import (
@@ -25,7 +25,7 @@ from aws_api.wire.message import Request
 from aws_api.wire.model import Service, wire_name
 from aws_api.wire.scalars import from_text
 
-Tree: TypeAlias = dict[str, Union[str, "Tree"]]
+type Tree = dict[str, str | "Tree"]
 """Form fields nested by the parts of their names: {"Tags": {"Tag": {"1": {"Key": "team"}}}}."""
 
 _MAX_FIELDS = 40_000

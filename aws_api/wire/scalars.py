@@ -90,7 +90,7 @@ def _timestamp(shape: Shape, raw: str | float, path: str, default_format: str) -
 def _blob(text: str, path: str) -> bytes:
     try:
         return base64.b64decode(text, validate=True)
-    except (binascii.Error, ValueError):  # ValueError: non-ASCII input
+    except binascii.Error, ValueError:  # ValueError: non-ASCII input
         raise constraint_error(path, "Member must be encoded in Base64") from None
 
 

@@ -207,7 +207,7 @@ async def _body(incoming: web.Request, within_s: float) -> bytes:
     except TimeoutError:
         message = f"The body did not arrive within {within_s:g} seconds"
         raise AwsError("RequestTimeoutException", message, status=408) from None
-    except (web.RequestPayloadError, ConnectionError):  # ConnectionError: the client is gone
+    except web.RequestPayloadError, ConnectionError:  # ConnectionError: the client is gone
         message = "The request body is malformed"
         raise AwsError("MalformedHttpRequestException", message, status=400) from None
     if size_bytes > BODY_BYTES:

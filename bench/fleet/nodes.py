@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import TypeVar
 
 from bench.systems import Boreal
 from bench.workspace import stored_bytes
@@ -16,7 +15,6 @@ from boreal.rpc.generated.fleet_pb2 import ListNodesResponse
 
 MB = 1_000_000
 _LONGEST_S = 3600.0
-_T = TypeVar("_T")
 
 
 def listing(boreal: Boreal) -> ListNodesResponse:
@@ -37,7 +35,7 @@ def disk_mb(boreal: Boreal) -> dict[str, float]:
     return {node.name: stored_bytes(boreal.directory / node.name) / MB for node in nodes}
 
 
-def wait_for(condition: Callable[[], _T | None], what: str, poll_s: float = 0.2) -> None:
+def wait_for[T](condition: Callable[[], T | None], what: str, poll_s: float = 0.2) -> None:
     """Poll until `condition` holds. Raises ProcessFailed after an hour."""
     wait_until(
         condition,

@@ -6,7 +6,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -17,7 +17,6 @@ from boreal.engines import MYSQL
 from boreal.errors import BadUsage
 from boreal.model.capacity import CapacityRange
 
-_Command = TypeVar("_Command", bound=Callable[..., None])
 _MEGABYTES = click.IntRange(1, 10_000)
 
 
@@ -31,7 +30,7 @@ def _range(text: str) -> CapacityRange:
 _capacity_option = click.option("--capacity", type=_range, metavar="MIN:MAX", default="0.5:16")
 
 
-def _fleet_options(command: _Command) -> _Command:
+def _fleet_options[Command: Callable[..., None]](command: Command) -> Command:
     return harness.engine_option(harness.dir_option(harness.results_option(command)))
 
 

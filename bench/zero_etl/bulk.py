@@ -12,7 +12,7 @@ from functools import partial
 from itertools import islice
 from pathlib import Path
 from statistics import median
-from typing import Any, TypeVar
+from typing import Any
 
 from bench import harness, postgres
 from bench.harness import log
@@ -51,7 +51,6 @@ QUERIES = {
         select cast(date_trunc('month', placed) as date), count(distinct customer) from orders
         group by 1 order by 1""",
 }
-_T = TypeVar("_T")
 
 
 def fill(boreal: Boreal, have_rows: int, rows: int, repeats: int) -> None:
@@ -117,7 +116,7 @@ def summary(found: dict[str, Any]) -> str:
     return "\n".join(lines)
 
 
-def _timed(call: Callable[[], _T]) -> tuple[float, _T]:
+def _timed[T](call: Callable[[], T]) -> tuple[float, T]:
     began_s = time.monotonic()
     result = call()
     return time.monotonic() - began_s, result

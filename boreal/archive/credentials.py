@@ -176,7 +176,7 @@ def _google() -> dict[str, str]:
     try:
         text = user_text.read(path)
         kind = json.loads(text)["type"]
-    except (OSError, ValueError, LookupError, TypeError):
+    except OSError, ValueError, LookupError, TypeError:
         raise ArchiveDenied(f"{path} cannot be read as Google credentials") from None
     if kind == "service_account":
         return options | {"service_account_key": text}

@@ -9,18 +9,13 @@ from __future__ import annotations
 
 import os
 import struct
-import sys
 import zlib
+from compression import zstd
 from functools import cached_property, lru_cache
 from typing import Final
 
 from boreal.errors import BadUsage, DamagedObject, Internal, NewerFormat, WrongMasterKey
 from boreal.security.encryption import KEY_BYTES, Keys, VolumeCipher
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 FORMAT: Final = 1
 MAX_PAYLOAD_BYTES: Final = 80 * 1024 * 1024

@@ -6,7 +6,7 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping
 from contextlib import aclosing
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from google.protobuf.message import DecodeError, Message
 
@@ -20,10 +20,6 @@ from boreal.security.encryption import Keys
 
 PREFETCH: Final = 4
 """How many objects are read concurrently, each of up to 16 MiB."""
-
-_I = TypeVar("_I")
-_T = TypeVar("_T")
-_M = TypeVar("_M", bound=Message)
 
 
 class Records(NamedTuple):
@@ -87,7 +83,7 @@ class Archive:
             return False
         return True
 
-    async def _with_key(self, work: Callable[[], _T]) -> _T:
+    async def _with_key[T](self, work: Callable[[], T]) -> T:
         """Run `work` in a thread. If it lacks a master key, load the archive's key history and
         retry.
         """
@@ -186,7 +182,7 @@ class Archive:
         return Records(readable, [each for each in found if isinstance(each, str)])
 
 
-def parsed(kind: type[_M], name: layout.Name | str, payload: bytes) -> _M:
+def parsed[M: Message](kind: type[M], name: layout.Name | str, payload: bytes) -> M:
     """Parse an object's payload as a protobuf message. Raises DamagedObject."""
     try:
         return kind.FromString(payload)
@@ -206,11 +202,11 @@ def settings_name(uid: str) -> str:
     return f"{layout.record_name(uid)}#settings"
 
 
-async def prefetched(
-    read: Callable[[_I], Awaitable[_T]], items: Iterable[_I]
-) -> AsyncGenerator[_T, None]:
+async def prefetched[I, T](
+    read: Callable[[I], Awaitable[T]], items: Iterable[I]
+) -> AsyncGenerator[T]:
     """Yield `read(item)` for each item in order, with up to PREFETCH reads under way."""
-    running: deque[asyncio.Future[_T]] = deque()
+    running: deque[asyncio.Future[T]] = deque()
     try:
         for item in items:
             running.append(asyncio.ensure_future(read(item)))

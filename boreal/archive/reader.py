@@ -80,7 +80,7 @@ class ObjectReader:
         """Read a piece of a WAL object; None if the object is missing or cannot be decoded."""
         try:
             return await self.wal(piece)
-        except (DamagedObject, MissingObject, NewerFormat, WrongMasterKey):
+        except DamagedObject, MissingObject, NewerFormat, WrongMasterKey:
             return None
 
     async def image(self, name: layout.Image) -> pb.ArchivedImage:
@@ -111,9 +111,7 @@ class StoredBundle:
         if self.manifest.end_lsn != name.end or listed - {each.sha256 for each in bundle.contents}:
             raise damaged(str(name), "its manifest does not match its name or its contents")
 
-    async def contents(
-        self, skip: Container[bytes] = ()
-    ) -> AsyncGenerator[tuple[bytes, bytes], None]:
+    async def contents(self, skip: Container[bytes] = ()) -> AsyncGenerator[tuple[bytes, bytes]]:
         """Yield (SHA-256, data) for each file content of the bundle whose hash is not in `skip`."""
 
         async def read(part: layout.Name) -> list[tuple[bytes, bytes]]:
@@ -196,7 +194,7 @@ class BackupReader:
             plan = plan.until(await find_end(plan, read, log, unix_us))
         return cls(objects, record, plan, image, settings)
 
-    async def pages(self) -> AsyncGenerator[ImportPagesRequest, None]:
+    async def pages(self) -> AsyncGenerator[ImportPagesRequest]:
         """Yield the base image's pages, in ranges of consecutive blocks as they were exported.
 
         The requests' fields `volume`, `lsn` and `last` are not set.
@@ -216,7 +214,7 @@ class BackupReader:
         """Read the lineage that is stored with the first WAL object to restore."""
         return (await self._objects.wal(self._plan.pieces[0])).lineage
 
-    async def wal(self, start: Lsn | None = None) -> AsyncGenerator[WalChunk, None]:
+    async def wal(self, start: Lsn | None = None) -> AsyncGenerator[WalChunk]:
         """Yield the WAL from `start` (by default all of it) to `end`. A chunk may span several
         epochs.
         """

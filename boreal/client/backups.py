@@ -60,7 +60,7 @@ class BackupsClient:
 
     async def verify(
         self, uid: str = "", archive: ArchiveAccess | None = None
-    ) -> AsyncGenerator[Verification, None]:
+    ) -> AsyncGenerator[Verification]:
         """Check every object of one backup, or of all. The last message has `done`."""
         request = replicator_pb2.VerifyBackupsRequest(archive=archive, backup=uid)
         call = self.stub.VerifyBackups(request, timeout=stretched_s(_VERIFY_S))

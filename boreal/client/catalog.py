@@ -55,7 +55,7 @@ class CatalogClient:
         there = ", ".join(each.spec.name for each in (await self.listing()).entries)
         raise BadUsage(f"there is no cluster {name[:80]!r}; there are: {there}")
 
-    async def watch(self, name: str = "") -> AsyncGenerator[CatalogListing, None]:
+    async def watch(self, name: str = "") -> AsyncGenerator[CatalogListing]:
         """Yield the catalog's listing now and after every change. Raises when the control plane
         goes away.
         """

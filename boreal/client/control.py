@@ -7,7 +7,7 @@ from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Mapping, Se
 from contextlib import AsyncExitStack, asynccontextmanager
 from copy import copy
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, TypeAlias, TypeVar
+from typing import TYPE_CHECKING
 
 from grpc import aio
 
@@ -36,7 +36,6 @@ from boreal.rpc.identity import Identity
 if TYPE_CHECKING:  # services use this module, and must not load boreal.local
     from boreal.local.cluster import ClusterConfig
 
-_T = TypeVar("_T")
 # Deadlines on an idle machine: see `stretched_s`.
 _DEADLINE_S = 2.0
 _FAILOVER_DEADLINE_S = 90.0
@@ -67,7 +66,7 @@ class RemoteCluster:
         return ""
 
 
-Place: TypeAlias = "ClusterConfig | RemoteCluster"
+type Place = "ClusterConfig | RemoteCluster"
 """A local or a remote cluster, with what is needed to connect to it."""
 
 
@@ -327,15 +326,15 @@ def command_identity(place: Place) -> Identity | None:
     return Identity.load(place.fleet.command_tls_dir)
 
 
-async def if_reachable(call: Awaitable[_T]) -> _T | None:
+async def if_reachable[T](call: Awaitable[T]) -> T | None:
     """Await a call and return its result; None if the peer is unreachable or does not answer."""
     try:
         return await call
-    except (Unreachable, UnknownOutcome):
+    except Unreachable, UnknownOutcome:
         return None
 
 
-async def of_control_plane(call: Awaitable[_T], place: Place) -> _T:
+async def of_control_plane[T](call: Awaitable[T], place: Place) -> T:
     """Await a call to the control plane. If that is unreachable, raise BadUsage with advice."""
     try:
         return await call

@@ -115,7 +115,7 @@ class Namespace:
 
     async def log(
         self, pod: str, container: str, lines: int, *, follow: bool
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         """The last lines of a container's output; with `follow`, also the rest until it ends."""
         query = {"container": container, "tailLines": str(lines), "follow": str(follow).lower()}
         timeout = ClientTimeout(connect=_TIMEOUT_S, sock_read=None if follow else _TIMEOUT_S)

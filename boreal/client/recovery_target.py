@@ -234,7 +234,7 @@ def _zone(name: str, local: tzinfo | None) -> tuple[tzinfo | None, str]:
         raise ValueError(f"{name} is east of UTC to some programs and west to others; write +01:00")
     try:
         return ZoneInfo(name), ""
-    except (ZoneInfoNotFoundError, ValueError, OSError):
+    except ZoneInfoNotFoundError, ValueError, OSError:
         raise ValueError(f"{name} is no time zone such as UTC, +01:00 or Europe/Berlin") from None
 
 

@@ -56,7 +56,7 @@ def holder_pid(path: Path) -> int | None:
     try:
         process = psutil.Process(int(path.read_text()))
         is_open = str(path.resolve()) in {each.path for each in process.open_files()}
-    except (OSError, ValueError, psutil.Error):
+    except OSError, ValueError, psutil.Error:
         return None
     return process.pid if is_open else None
 

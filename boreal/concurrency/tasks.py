@@ -29,7 +29,6 @@ class TaskGroup(asyncio.TaskGroup):  # noqa: TID251
     asyncio's raises the failures instead, so a cancelled caller that retries never ends.
     """
 
-    _tasks: set[asyncio.Task[Any]]
     _parent_task: asyncio.Task[Any]
 
     async def __aenter__(self) -> Self:
@@ -44,20 +43,13 @@ class TaskGroup(asyncio.TaskGroup):  # noqa: TID251
         traceback: TracebackType | None,
     ) -> None:
         parent = self._parent_task
-        # A failing task cancels the parent. Before Python 3.13 that cancellation stays counted if
-        # the parent was waiting in the base class, and would look like one from outside.
-        try:
-            while error is None and self._tasks:
-                await asyncio.wait(self._tasks)
-        except asyncio.CancelledError as cancellation:
-            kind, error = type(cancellation), cancellation
         try:
             await super().__aexit__(kind, error, traceback)
         except BaseExceptionGroup as failures:
             if parent.cancelling() <= self._earlier_cancellations:
                 raise
             _log.warning("a task failed during a cancellation", error=repr(first_of(failures)))
-            # Python 3.13 repeats the cancellation, which would interrupt the caller's clean-up.
+            # asyncio repeats the cancellation, which would interrupt the caller's clean-up.
             with suppress(asyncio.CancelledError):
                 await asyncio.sleep(0)
             raise asyncio.CancelledError from failures

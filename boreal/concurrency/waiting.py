@@ -7,21 +7,18 @@ import os
 import select
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.system.syscalls import pidfd_open
 
-_T = TypeVar("_T")
 
-
-def wait_until(
-    condition: Callable[[], _T | None],
+def wait_until[T](
+    condition: Callable[[], T | None],
     *,
     timeout_s: float,
     otherwise: Callable[[], Exception],
     poll_s: float = 0.02,
-) -> _T:
+) -> T:
     """Return the first true value of `condition`; raise `otherwise()` on a timeout.
 
     An overloaded machine gets up to ten times as long (boreal/concurrency/load_aware_timeout.py).

@@ -46,7 +46,7 @@ def evaluate(formula: str, *, memory_bytes: int, cpus: int, rounds_log: bool = F
     variables = {"dbinstanceclassmemory": memory_bytes, "dbinstancevcpu": cpus}
     try:
         return math.trunc(_value(_parse(formula), variables, functions))
-    except (SyntaxError, ValueError, TypeError, LookupError, ArithmeticError):
+    except SyntaxError, ValueError, TypeError, LookupError, ArithmeticError:
         raise BadUsage(
             f"the formula {formula!r} cannot be evaluated. Use up to {_MAX_CHARACTERS} characters "
             "of numbers, + - * /, DBInstanceClassMemory, DBInstanceVCPU, GREATEST, LEAST, SUM and "

@@ -56,7 +56,7 @@ def environment() -> Mapping[str, str]:
     try:
         if cached_files.needs_check(directory):
             _compile(names, directory, lister)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return {}  # `choose` reports it to those who want the locale
     variables = {"LOCPATH": str(directory), "PATH": f"{directory}/bin:{_search_path()}"}
     as_server = Account.unprivileged().popen_arguments()
@@ -152,6 +152,6 @@ def _output(command: list[str], variables: Mapping[str, str], **account: Any) ->
             check=False,
             **account,
         )
-    except (FileNotFoundError, PermissionError):
+    except FileNotFoundError, PermissionError:
         return ""
     return "" if done.stderr else str(done.stdout).strip()

@@ -123,7 +123,7 @@ def _damaged_file(prefix: Path, unused: Sequence[str]) -> Path | None:
                 file["_path"]: file.get("sha256_in_prefix") or file.get("sha256")
                 for file in json.loads(record.read_bytes())["paths_data"]["paths"]
             }
-        except (OSError, ValueError, LookupError, TypeError):
+        except OSError, ValueError, LookupError, TypeError:
             return record
         for name, sha256 in checksums.items():
             is_used = not any(fnmatch(name, pattern) for pattern in left_out)

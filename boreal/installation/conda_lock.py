@@ -97,7 +97,7 @@ def _installed(specs: Sequence[str], prefix: Path) -> list[Package]:
         ]
         dependencies = [spec for each in records for spec in each.get("depends", ())]
         names = {each["name"] for each in records}
-    except (OSError, ValueError, LookupError, TypeError):
+    except OSError, ValueError, LookupError, TypeError:
         return []
     needed = {each.split()[0] for each in (*specs, *dependencies) if not each.startswith("__")}
     return packages if needed <= names else []

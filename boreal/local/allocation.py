@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Collection, Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from boreal.engines import POSTGRES
 from boreal.errors import BadUsage
@@ -39,7 +39,6 @@ from boreal.names import (
 from boreal.types import NodeName
 
 _FIRST_OF_ZONE = frozenset({"sn-1", "sn-3", "sn-5"})
-_Entry = TypeVar("_Entry", "StorageEntry", "InstanceEntry")
 
 
 def create(
@@ -337,7 +336,7 @@ def with_free_ports(config: ClusterConfig) -> tuple[ClusterConfig, dict[int, int
     def now(port: int) -> int:
         return moved.get(port, port)
 
-    def settled(entry: _Entry) -> _Entry:
+    def settled[Entry: ("StorageEntry", "InstanceEntry")](entry: Entry) -> Entry:
         ports: Any = {name: now(getattr(entry, name)) for name in port_names(entry)}
         return replace(entry, **ports)
 

@@ -151,7 +151,7 @@ def port_of(fleet: Path) -> int | None:
     """The port of the fleet's AWS API; None if it has none, or its file is invalid."""
     try:
         return int(json.loads((fleet / NAME / _SERVICE).read_text())["port"])
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return None
 
 

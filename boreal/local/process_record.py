@@ -75,7 +75,7 @@ class Record:
                 wanted=raw["wanted"],
                 format=int(raw.get("format", 0)),
             )
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             return None
 
     @property
@@ -95,7 +95,7 @@ def read(directory: Path, name: str) -> Record | None:
     """
     try:
         return Record.from_json(record_path(directory, name).read_text())
-    except (FileNotFoundError, UnicodeDecodeError):
+    except FileNotFoundError, UnicodeDecodeError:
         return None
 
 
@@ -123,7 +123,7 @@ def _stat(pid: int) -> list[str]:
         # The main thread's file has the same state, parent, thread count and start time. QEMU's
         # emulation does not replace it, as it does the caller's own /proc/PID/stat.
         text = Path(f"/proc/{pid}/task/{pid}/stat").read_text()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return []
     return text.rpartition(")")[2].split()  # the second, the name, may hold anything
 

@@ -29,7 +29,7 @@ def read(fleet: Path) -> ProxyList:
     try:
         stored = json.loads((fleet / _FILE).read_text())
         return ProxyList([ProxySummary(**x) for x in stored["proxies"]], stored["metrics_port"])
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return ProxyList()
 
 

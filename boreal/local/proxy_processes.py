@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import psutil
 
@@ -21,8 +21,6 @@ from boreal_launcher import AS_MODULE
 
 _LISTENS_S: Final = 20.0
 _STOP_S: Final = 3.0
-
-_T = TypeVar("_T")
 
 
 def _command_line(proxy_id: str) -> tuple[str, ...]:
@@ -47,7 +45,7 @@ def restart(fleet: Path, proxy_id: str) -> int:
     return pid
 
 
-def _wait(processes: LocalProcesses, proxy_id: str, attempt: Callable[[], _T | None]) -> _T:
+def _wait[T](processes: LocalProcesses, proxy_id: str, attempt: Callable[[], T | None]) -> T:
     return wait_until(
         attempt,
         timeout_s=stretched_s(_LISTENS_S),

@@ -46,7 +46,7 @@ def read_size(instance_dir: Path) -> Size | None:
         size.check()
     except FileNotFoundError:
         return None
-    except (ValueError, LookupError, TypeError, OverflowError, BadUsage):
+    except ValueError, LookupError, TypeError, OverflowError, BadUsage:
         raise BadUsage(
             f'{path} is no size such as {{"cpus": {_MIN_CPUS}, "memory_mib": {_MIN_MIB}}}, '
             "which is the least; correct it or delete it"

@@ -137,7 +137,7 @@ def _shift(path: Path, *, keep_older: bool) -> None:
 def _start(path: Path) -> int:
     try:
         return int(_beside(path, "offset").read_text())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return 0
 
 

@@ -78,7 +78,7 @@ def last_error(lines: Sequence[str]) -> str:
         try:
             fields = json.loads(line)
             event, level = fields.pop("event"), fields.pop("level")
-        except (ValueError, KeyError, TypeError, AttributeError):  # a database server's line
+        except ValueError, KeyError, TypeError, AttributeError:  # a database server's line
             continue
         if event == _STARTED:
             break

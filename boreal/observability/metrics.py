@@ -20,7 +20,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from concurrent import futures
 from contextlib import asynccontextmanager
 from socketserver import TCPServer
-from typing import Any, TypeVar
+from typing import Any
 from wsgiref.simple_server import WSGIRequestHandler
 from wsgiref.types import StartResponse, WSGIEnvironment
 
@@ -43,7 +43,6 @@ from boreal.observability import logs
 from boreal.observability.histogram import Durations, Sizes
 from boreal.rpc.edge import certificates_end_at
 
-_T = TypeVar("_T")
 Collect = Callable[[], Iterable[Metric]]
 """A function that returns a process's metrics. It runs on the event loop, so it may take only about
 a millisecond.
@@ -126,11 +125,11 @@ class _LoopCaller:
         self._loop = loop
         self.closed = False
 
-    def call(self, function: Callable[[], _T]) -> _T:
+    def call[T](self, function: Callable[[], T]) -> T:
         """Run `function` on the event loop and return its result. Raises NotNow if the loop hangs
         or the server has closed.
         """
-        answer: futures.Future[_T] = futures.Future()
+        answer: futures.Future[T] = futures.Future()
         try:
             self._loop.call_soon_threadsafe(self._answer, function, answer)
         except RuntimeError as error:
@@ -139,7 +138,7 @@ class _LoopCaller:
             raise NotNow("the event loop does not answer")
         return answer.result()
 
-    def _answer(self, function: Callable[[], _T], answer: futures.Future[_T]) -> None:
+    def _answer[T](self, function: Callable[[], T], answer: futures.Future[T]) -> None:
         if self.closed:
             answer.set_exception(NotNow("the process is stopping"))
             return

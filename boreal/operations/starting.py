@@ -8,7 +8,6 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing, asynccontextmanager, suppress
-from typing import TypeVar
 
 from boreal.client.control import ControlClient, connect, if_reachable
 from boreal.client.upgrades import UNDER_WAY
@@ -38,8 +37,6 @@ from boreal.operations.reporter import Reporter
 from boreal.quorum import SIX_WAY
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
-
-_T = TypeVar("_T")
 
 # How long a process may use no CPU while it is waited for (boreal.concurrency.load_aware_timeout).
 CONTROL_BOUND_S = 30.0
@@ -142,7 +139,7 @@ class Start:
             watching = asyncio.create_task(self._watch(remote))
             try:
                 await self._await_cluster(remote)
-            except (Unreachable, UnknownOutcome):
+            except Unreachable, UnknownOutcome:
                 # A control plane that needs recovery ends its calls, and then names the cause.
                 await self._control_answers(remote)
                 raise
@@ -285,7 +282,7 @@ class Start:
             self._reporter.notice(printable(f"{what} failed, and the former build runs: {error}"))
         return entry
 
-    async def _phase(self, waiting: Awaitable[_T], text: str | Callable[[_T], str]) -> _T:
+    async def _phase[T](self, waiting: Awaitable[T], text: str | Callable[[T], str]) -> T:
         began = time.monotonic()
         result = await waiting
         message = text if isinstance(text, str) else text(result)
@@ -423,16 +420,16 @@ class Start:
 
     # --- timeouts and failures -------------------------------------------------------------------
 
-    async def _until(
+    async def _until[T](
         self,
-        condition: Callable[[], Awaitable[_T | None]],
+        condition: Callable[[], Awaitable[T | None]],
         what: str,
         involved: Sequence[str],
         bound_s: float,
         *,
         culprit: Callable[[], str] | None = None,
         last_error: Callable[[], str] = str,
-    ) -> _T:
+    ) -> T:
         """Wait for `condition` as long as the `involved` processes use CPU.
 
         Messages say that the `culprit`, by default the first process involved, does `what`. They

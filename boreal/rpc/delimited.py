@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TypeVar
 
 from google.protobuf.message import Message
-
-_M = TypeVar("_M", bound=Message)
 
 
 def encode(message: Message) -> bytes:
@@ -16,11 +13,11 @@ def encode(message: Message) -> bytes:
     return len(data).to_bytes(4) + data
 
 
-async def read(reader: asyncio.StreamReader, kind: type[_M]) -> _M | None:
+async def read[M: Message](reader: asyncio.StreamReader, kind: type[M]) -> M | None:
     """Read the next length-prefixed message from a trusted peer; None once it has gone."""
     try:
         return kind.FromString(
             await reader.readexactly(int.from_bytes(await reader.readexactly(4)))
         )
-    except (asyncio.IncompleteReadError, ConnectionError):
+    except asyncio.IncompleteReadError, ConnectionError:
         return None

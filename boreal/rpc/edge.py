@@ -198,7 +198,7 @@ class _ErrorInterceptor(Interceptor):
                 try:
                     async for response in inner_stream(request, context):
                         yield response
-                except (aio.AbortError, asyncio.CancelledError, GeneratorExit):
+                except aio.AbortError, asyncio.CancelledError, GeneratorExit:
                     raise
                 except Exception as error:  # noqa: BLE001 - the edge: everything becomes a status
                     await abort(context, error)
@@ -216,7 +216,7 @@ class _ErrorInterceptor(Interceptor):
         async def unary(request: Any, context: aio.ServicerContext[Any, Any]) -> Any:
             try:
                 return await inner_unary(request, context)
-            except (aio.AbortError, asyncio.CancelledError):
+            except aio.AbortError, asyncio.CancelledError:
                 raise
             except Exception as error:  # noqa: BLE001 - the edge: everything becomes a status
                 await abort(context, error)

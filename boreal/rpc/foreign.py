@@ -162,7 +162,7 @@ def _is_peer(certificate: bytes, authority: bytes) -> bool:
             leaf = x509.load_pem_x509_certificate(certificate)
             leaf.verify_directly_issued_by(issuer)
             names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-        except (InvalidSignature, ValueError, TypeError, x509.ExtensionNotFound):
+        except InvalidSignature, ValueError, TypeError, x509.ExtensionNotFound:
             continue
         # A database server's certificate never has this name.
         return PEER_NAME in names.get_values_for_type(x509.DNSName)

@@ -19,7 +19,7 @@ from collections.abc import Callable, Collection
 from contextlib import ExitStack, suppress
 from functools import partial
 from ipaddress import ip_address
-from typing import Any, Final, NamedTuple, TypeVar, cast
+from typing import Any, Final, NamedTuple, cast
 
 from boreal.rpc import openssl
 from boreal.rpc.edge import own_identity
@@ -36,8 +36,6 @@ The kernel may allow less (net.core.wmem_max).
 """
 _CREDENTIALS = struct.Struct("3i")
 """A Unix socket peer's credentials (struct ucred): pid, uid, gid."""
-
-_Protocol = TypeVar("_Protocol", bound=asyncio.BaseProtocol)
 
 
 class Listener:
@@ -168,9 +166,9 @@ async def listen_unix(
     return None
 
 
-async def connect(
-    protocol: Callable[[], _Protocol], host: str, port: int, *, native_tls: bool = False
-) -> _Protocol:
+async def connect[Protocol: asyncio.BaseProtocol](
+    protocol: Callable[[], Protocol], host: str, port: int, *, native_tls: bool = False
+) -> Protocol:
     """Connect by the Unix socket if possible, else by TCP. Raises OSError if both fail.
 
     The kernel closes the connection if the peer stops answering (boreal.system.sockets).
@@ -187,9 +185,9 @@ async def connect(
     return connected
 
 
-async def _connect_native_tls(
-    protocol: Callable[[], _Protocol], host: str, port: int, identity: Identity
-) -> _Protocol:
+async def _connect_native_tls[Protocol: asyncio.BaseProtocol](
+    protocol: Callable[[], Protocol], host: str, port: int, identity: Identity
+) -> Protocol:
     factory = cast("Callable[[], asyncio.Protocol]", protocol)
     transport = TlsTransport(await connect_tcp(host, port), identity, factory, is_server=False)
     try:
@@ -198,7 +196,7 @@ async def _connect_native_tls(
     except BaseException:
         transport.abort()
         raise
-    return cast("_Protocol", transport.get_protocol())
+    return cast("Protocol", transport.get_protocol())
 
 
 async def connect_tcp(host: str, port: int) -> socket.socket:

@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import Final, Generic, Protocol, TypeVar, cast
+from typing import Final, Protocol, TypeVar, cast
 
 from google.protobuf.message import Message
 
@@ -26,8 +26,6 @@ from boreal.rpc.generated import common_pb2
 _RESPONSE: Final = b"\0"
 _ERROR: Final = b"\1"
 
-_Request = TypeVar("_Request", bound=Message)
-_Response = TypeVar("_Response", bound=Message)
 _Request_contra = TypeVar("_Request_contra", contravariant=True)
 _Response_co = TypeVar("_Response_co", covariant=True)
 
@@ -53,7 +51,7 @@ class _Connection(asyncio.Protocol):
         try:
             for body in self._frames.feed(data):
                 self.received.put_nowait(body)
-        except (OversizeRequest, asyncio.QueueFull):
+        except OversizeRequest, asyncio.QueueFull:
             self.transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002
@@ -68,12 +66,12 @@ class _Connection(asyncio.Protocol):
 
 
 @asynccontextmanager
-async def serve_locally(
+async def serve_locally[Request: Message](
     host: str,
     port: int,
     method: str,
-    request_type: type[_Request],
-    handler: Callable[[_Request], Awaitable[Message]],
+    request_type: type[Request],
+    handler: Callable[[Request], Awaitable[Message]],
 ) -> AsyncIterator[None]:
     """Serve `method` beside the gRPC server at HOST:PORT, if that is on loopback.
 
@@ -122,7 +120,7 @@ class _StubMethod(Protocol[_Request_contra, _Response_co]):
     def __call__(self, request: _Request_contra, *, timeout: float) -> Awaitable[_Response_co]: ...
 
 
-class UnaryMethod(Generic[_Request, _Response]):
+class UnaryMethod[Request: Message, Response: Message]:
     """Calls one method of the server at `address`: by its Unix socket if possible, else by gRPC."""
 
     def __init__(
@@ -130,8 +128,8 @@ class UnaryMethod(Generic[_Request, _Response]):
         peer: str,
         address: str,
         method: str,
-        response_type: type[_Response],
-        by_grpc: _StubMethod[_Request, _Response],
+        response_type: type[Response],
+        by_grpc: _StubMethod[Request, Response],
     ) -> None:
         """Set up calls of `method`, without connecting yet. `peer` names the server in errors. Call
         `close` when done.
@@ -143,7 +141,7 @@ class UnaryMethod(Generic[_Request, _Response]):
         self._by_grpc = by_grpc
         self._unused: list[_Connection] = []
 
-    async def call(self, request: _Request, timeout_s: float) -> _Response:
+    async def call(self, request: Request, timeout_s: float) -> Response:
         """Call the method and return its response. Calls may overlap.
 
         Raises the handler's BorealError, or those of `edge.calling`.

@@ -7,12 +7,10 @@ gRPC has no option for this, so the workaround uses one private attribute.
 
 from __future__ import annotations
 
-from typing import Any, TypeVar
-
-_Call = TypeVar("_Call")
+from typing import Any
 
 
-def keep_peer_status(call: _Call) -> _Call:
+def keep_peer_status[Call](call: Call) -> Call:
     """Make a failed write on a new `call` wait for the call's own status, and raise that.
 
     The status follows the last response, so write in another task than the one that reads those.

@@ -23,7 +23,7 @@ async def exchange(
     method: aio.StreamStreamMultiCallable[TunnelFrame, TunnelFrame],
     global_uid: str,
     outgoing: AsyncIterator[TunnelFrame],
-) -> AsyncGenerator[TunnelFrame, None]:
+) -> AsyncGenerator[TunnelFrame]:
     """Open a tunnel call, send the `outgoing` frames and yield those that come back. Use it with
     `calling` and `aclosing`.
     """

@@ -20,7 +20,7 @@ def read(path: Path) -> dict[str, str]:
         content = json.loads(text)
     except json.JSONDecodeError as error:
         raise _syntax_error(path, error) from None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise _invalid(path, "", "a value is too long or nested too deeply") from None
     if not isinstance(content, dict):
         raise _invalid(path, text.removesuffix(text.lstrip()), "this is not a JSON object")

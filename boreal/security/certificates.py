@@ -354,7 +354,7 @@ def _fits(certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> boo
 def _signed_by(authority: Authority, certificate: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(authority.certificate)
-    except (InvalidSignature, ValueError, TypeError):
+    except InvalidSignature, ValueError, TypeError:
         return False
     return True
 
@@ -381,7 +381,7 @@ def _read_key(path: Path) -> ec.EllipticCurvePrivateKey | None:
         key = load_pem_private_key(path.read_bytes(), password=None)
     except FileNotFoundError:
         return None
-    except (ValueError, TypeError):  # the latter for a key with a passphrase
+    except ValueError, TypeError:  # the latter for a key with a passphrase
         raise _not_pem(path, "a key without a passphrase") from None
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise BadUsage(f"{path} is no elliptic-curve key; remove it, and it is made anew")

@@ -217,7 +217,7 @@ class Keys:
         """
         try:
             return self._wrapping.decrypt(wrapped[:_NONCE_BYTES], wrapped[_NONCE_BYTES:], aad)
-        except (InvalidTag, ValueError):
+        except InvalidTag, ValueError:
             return None
 
     def replacing(self, former: Keys) -> dict[str, bytes]:
@@ -299,7 +299,7 @@ def _parse_keys(text: bytes, source: str) -> list[bytes]:
 def _parse_line(text: str, source: str) -> bytes:
     try:
         key = bytes.fromhex(text) if len(text) == 2 * KEY_BYTES else _from_base64(text)
-    except (ValueError, binascii.Error):
+    except ValueError, binascii.Error:
         key = b""
     if len(key) != KEY_BYTES:
         raise BadUsage(

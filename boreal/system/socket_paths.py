@@ -13,10 +13,9 @@ import socket
 import weakref
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Self, TypeVar
+from typing import Self
 
 _SELF = Path("/proc/self")
-_T = TypeVar("_T")
 
 
 class ShortPaths(ExitStack):
@@ -56,7 +55,7 @@ class ShortPaths(ExitStack):
         process = _SELF.resolve() if for_any_process else _SELF
         return process / "fd" / str(self._opened[directory])
 
-    def keep_for(self, owner: _T) -> _T:
+    def keep_for[T](self, owner: T) -> T:
         """Keep the paths valid until `owner` is garbage collected, and return `owner`."""
         weakref.finalize(owner, self.pop_all().close)
         return owner
@@ -72,4 +71,4 @@ def bind(path: Path) -> socket.socket:
         except OSError:
             listener.close()
             raise
-        return short.keep_for(listener)  # from Python 3.13, asyncio looks up a listener's address
+        return short.keep_for(listener)  # asyncio looks up a listener's address

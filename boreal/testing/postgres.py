@@ -79,7 +79,7 @@ class PostgresTemplate:
         self._execute(f"SET lock_timeout = '{DROP_WAIT_S}s'")
         try:
             self._execute(f"DROP DATABASE IF EXISTS {name} WITH (FORCE)")
-        except (errors.LockNotAvailable, errors.ObjectInUse):
+        except errors.LockNotAvailable, errors.ObjectInUse:
             return False
         finally:
             self._execute("SET lock_timeout = 0")

@@ -104,5 +104,5 @@ def has_own_resolver(program: Path) -> bool:
                 b"/ld-linux" not in content[:_ELF_HEADERS_BYTES]
                 or content.find(b"\xff Go buildinf:") >= 0
             )
-    except (OSError, ValueError):  # it may only be executed, or it is empty
+    except OSError, ValueError:  # it may only be executed, or it is empty
         return False

@@ -38,7 +38,7 @@ def as_table(columns: Sequence[Column], rows: Iterable[Row]) -> Iterator[str]:
         min(max(map(cell_len, each)), _WIDEST_PADDING) for each in zip(names, *first, strict=True)
     ]
     for row in chain([names, ["-" * width for width in widths]], first, texts):
-        yield "  ".join(map(_padded, row, widths, columns)).rstrip()
+        yield "  ".join(map(_padded, row, widths, columns, strict=False)).rstrip()
 
 
 def as_csv(columns: Sequence[Column], rows: Iterable[Row]) -> Iterator[str]:

@@ -155,7 +155,7 @@ def _readable(line: str) -> str:
     try:
         fields = dict(json.loads(line))
         at, level, event = (str(fields.pop(name)) for name in ("timestamp", "level", "event"))
-    except (ValueError, TypeError, KeyError, RecursionError):
+    except ValueError, TypeError, KeyError, RecursionError:
         return line
     rest = " ".join(f"{name}={value}" for name, value in fields.items() if name != "process")
     return f"{at[:23].replace('T', ' ')} UTC agent {level.upper()}:  {event}  {rest}"

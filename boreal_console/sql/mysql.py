@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import pymysql
 from pymysql.constants import CLIENT, CR, ER, SERVER_STATUS
@@ -21,7 +21,7 @@ from boreal_console.sql.execution import (
     Outcome,
 )
 
-_Connection: TypeAlias = Any
+type _Connection = Any
 """A PyMySQL connection. It is untyped because PyMySQL's stubs lack several of its members."""
 _NO_DECODERS: Final[dict[Any, Any]] = dict(encoders)
 _UNKNOWN_OUTCOME: Final = {CR.CR_SERVER_LOST, ER.SERVER_SHUTDOWN, ER.ERROR_DURING_COMMIT}

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import hashlib
 import io
-import sys
 import tarfile
+from compression import zstd
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
 from typing import Final
@@ -20,11 +20,6 @@ from boreal.engines.downloads import cached_download
 from boreal.observability import logs
 from boreal.system import cached_files
 from boreal.system.accounts import Account
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 _KEPT: Final = 12
 """The most templates that the cache keeps, of a few megabytes each. The oldest are deleted."""

@@ -98,7 +98,7 @@ class MetricsService(metrics_pb2_grpc.MetricsServicer):
         try:
             async with asyncio.timeout(_STATISTICS_S):
                 await self._agent.instance.refresh_statistics()
-        except (TimeoutError, NotNow):
+        except TimeoutError, NotNow:
             return False
         return True
 

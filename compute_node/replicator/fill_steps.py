@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Final, NoReturn, TypeVar
+from typing import Final, NoReturn
 
 from boreal.concurrency.tasks import Backoff
 from boreal.errors import BorealError, DiskFull, Failed
@@ -19,12 +19,11 @@ _MAX_RETRY_S: Final = 5.0
 _WATCH_S: Final = 1.0
 _REPORT_S: Final = 10.0
 
-_T = TypeVar("_T")
 
 _log = logs.Log()
 
 
-async def retry(job: ReplicaJob, step: Callable[[], Awaitable[_T]]) -> _T:
+async def retry[T](job: ReplicaJob, step: Callable[[], Awaitable[T]]) -> T:
     """Retry `step` until it succeeds, and return its result. Raises no retryable error.
 
     Meanwhile its last failure is reported as the job's error.

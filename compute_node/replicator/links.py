@@ -139,7 +139,7 @@ class _Peer:
                 f"the certificate there is not of that region ({error.verify_message}); check the "
                 "address, or link the regions again"
             )
-        except (ssl.SSLError, ConnectionResetError):
+        except ssl.SSLError, ConnectionResetError:
             why = "what listens there is no replication port; check the address"
         except TimeoutError:
             why = "it does not answer; check the address, the network and any firewall"

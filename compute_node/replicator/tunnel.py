@@ -26,7 +26,7 @@ _CONNECT_S: Final = 5.0
 
 async def to_primary(
     links: Links, frames: AsyncIterator[TunnelFrame]
-) -> AsyncGenerator[TunnelFrame, None]:
+) -> AsyncGenerator[TunnelFrame]:
     """Forward a client's connection to the primary region's replicator (Replicator.ConnectRegion).
 
     The endpoints end it when the primary moves.
@@ -43,7 +43,7 @@ async def to_primary(
 
 async def to_writer(
     links: Links, first_endpoint: str, caller: str, frames: AsyncIterator[TunnelFrame]
-) -> AsyncGenerator[TunnelFrame, None]:
+) -> AsyncGenerator[TunnelFrame]:
     """Connect a tunnel from the region `caller` to this region's writer (RegionPort.Connect).
 
     It ends when the primary moves, or `caller` is no longer a member.

@@ -13,7 +13,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from boreal.engines.interface import LogFormat
 from boreal.engines.wal_tail import tail_starts
@@ -37,8 +37,6 @@ _PIN_AFTER_S: Final = 30.0
 
 A pin costs garbage collection a pass. Until then WAL retention keeps the pages.
 """
-
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -195,7 +193,7 @@ class VolumeSource:
         try:
             async with asyncio.timeout(_SIZE_S):
                 blocks = await self._following(lambda: self._storage.list_relations(lsn))
-        except (TimeoutError, BorealError):
+        except TimeoutError, BorealError:
             return 0
         return sum(blocks.values()) * self._storage.engine.pages.page_bytes
 
@@ -226,16 +224,16 @@ class VolumeSource:
         await asyncio.sleep(_PIN_AFTER_S)
         await KeptPoint(self._storage, InstanceName(name), lsn).run()
 
-    async def _following(self, call: Callable[[], Awaitable[_T]]) -> _T:
+    async def _following[T](self, call: Callable[[], Awaitable[T]]) -> T:
         while True:
             try:
                 return await call()
             except StaleEpoch as error:
                 self._storage.raise_epoch(Epoch(error.details["promised_epoch"]))
 
-    async def _from_any(
-        self, nodes: list[NodeName], read: Callable[[NodeName], Awaitable[_T]], lsn: Lsn
-    ) -> _T:
+    async def _from_any[T](
+        self, nodes: list[NodeName], read: Callable[[NodeName], Awaitable[T]], lsn: Lsn
+    ) -> T:
         reasons = []
         for node in random.sample(nodes, len(nodes)):
             try:

@@ -8,7 +8,7 @@ import time
 from collections import Counter
 from collections.abc import AsyncIterator, Iterable
 from dataclasses import dataclass, replace
-from typing import Final, TypeVar
+from typing import Final
 
 from boreal.rpc.generated import insights_pb2
 from compute_node.sampling import ActiveSession, Sampler
@@ -22,8 +22,6 @@ MAX_TEXTS: Final = 200
 _STATISTICS_S: Final = 60
 _SLICE_S: Final = 0.001
 _TOTALS_AT_ONCE: Final = 50
-
-_Item = TypeVar("_Item")
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +113,7 @@ class Collector:
             self._statements.set_engine_text(engine_id, text)
 
 
-async def _in_slices(items: Iterable[_Item]) -> AsyncIterator[_Item]:
+async def _in_slices[Item](items: Iterable[Item]) -> AsyncIterator[Item]:
     """Yield `items`, and let the event loop, which carries commits, run every millisecond."""
     until = time.monotonic() + _SLICE_S
     for item in items:

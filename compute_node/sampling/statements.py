@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import hashlib
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from compute_node.sampling import MAX_TEXT_BYTES, ActiveSession
 from compute_node.sampling.sql_text import Dialect, is_sensitive, tokenized
 
 _MAX_KNOWN: Final = 2000
-
-_Value = TypeVar("_Value")
 
 
 class Text(NamedTuple):
@@ -87,7 +85,7 @@ class Statements:
         _put(self._engine_ids, _hash(plain), engine_id)
 
 
-def _put(bounded: dict[str, _Value], key: str, value: _Value) -> None:
+def _put[Value](bounded: dict[str, Value], key: str, value: Value) -> None:
     bounded[key] = value
     if len(bounded) > _MAX_KNOWN:
         del bounded[next(iter(bounded))]

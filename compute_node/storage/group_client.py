@@ -6,7 +6,7 @@ import asyncio
 import math
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Generic, TypeVar
+from typing import Any, TypeVar
 
 from boreal.engines.interface import Engine
 from boreal.errors import BorealError, QuorumUnavailable, StaleEpoch, StaleMembership
@@ -29,12 +29,12 @@ def members_of(nodes: Iterable[control_pb2.StorageNode]) -> Members:
 
 
 @dataclass(slots=True)
-class Tally(Generic[_T]):
+class Tally[T]:
     """The outcomes of one call to all members."""
 
-    answers: dict[NodeName, _T] = field(default_factory=dict)
+    answers: dict[NodeName, T] = field(default_factory=dict)
     errors: dict[NodeName, BorealError] = field(default_factory=dict)
-    running: dict[asyncio.Task[_T], NodeName] = field(default_factory=dict)
+    running: dict[asyncio.Task[T], NodeName] = field(default_factory=dict)
 
     def record(self) -> None:
         """Sort the finished calls into `answers` and `errors`. Raises StaleEpoch."""
@@ -210,8 +210,8 @@ class GroupClient:
             _log.debug("a storage call failed", error=str(error))
 
 
-async def _collect(
-    tally: Tally[_T],
+async def _collect[T](
+    tally: Tally[T],
     changed: asyncio.Future[None],
     needed: int,
     linger_s: float,

@@ -261,7 +261,7 @@ class _Connection(asyncio.BufferedProtocol):
         try:
             for body in self._frames.received(nbytes):
                 self._answered(*unframed(body))
-        except (DecodeError, OversizeRequest):
+        except DecodeError, OversizeRequest:
             self._end(lambda: CorruptData(f"{self._peer} sent what is no answer to GetPages"))
 
     def _answered(self, answer: storage_pb2.PageAnswer, pages: memoryview) -> None:

@@ -13,7 +13,7 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 from boreal.errors import (
     BelowLogStart,
@@ -322,7 +322,7 @@ class _AllFailed(Exception):
     pass
 
 
-class _Round(Generic[_T]):
+class _Round[T]:
     """One round of a read: each node is tried once, the next after a failure or a hedge delay.
 
     It runs on callbacks and one timer. A page arrives in 0.1 ms, and a task would double that.
@@ -333,7 +333,7 @@ class _Round(Generic[_T]):
         path: ReadPath,
         order: list[NodeName],
         clients: Mapping[NodeName, StorageClient],
-        ask: Ask[_T],
+        ask: Ask[T],
         attempt_s: float,
         *,
         vital: bool,
@@ -348,14 +348,14 @@ class _Round(Generic[_T]):
         self._vital = vital
         self._max_concurrent = len(order) if vital else _MAX_CONCURRENT
         self._loop = asyncio.get_running_loop()
-        self._outcome: asyncio.Future[_T] = self._loop.create_future()
+        self._outcome: asyncio.Future[T] = self._loop.create_future()
         self._asked_last = self._loop.time()
-        self._running: dict[asyncio.Future[_T], tuple[NodeName, float]] = {}
+        self._running: dict[asyncio.Future[T], tuple[NodeName, float]] = {}
         """The node and start time of each attempt."""
         self._hedge: asyncio.TimerHandle | None = None
         self.errors: dict[NodeName, BorealError] = {}
 
-    async def run(self) -> _T:
+    async def run(self) -> T:
         """Return the first good answer, or raise _AllFailed. No attempt is left running."""
         try:
             self._advance()
@@ -399,7 +399,7 @@ class _Round(Generic[_T]):
             self._start_next()
         self._advance()
 
-    def _on_done(self, call: asyncio.Future[_T]) -> None:
+    def _on_done(self, call: asyncio.Future[T]) -> None:
         """Record a finished attempt, and complete the round or try the next node."""
         error = None if call.cancelled() else call.exception()  # retrieved, or asyncio logs it
         if call not in self._running:

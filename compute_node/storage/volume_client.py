@@ -7,7 +7,7 @@ import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from boreal.engines import POSTGRES, lookup
 from boreal.errors import (
@@ -52,8 +52,6 @@ MAX_READ_LOG_BYTES = 16 * 1024 * 1024
 
 ANY_END = Lsn(0)
 """The value of `max_end` that puts no bound on a bundle's end."""
-
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -520,17 +518,17 @@ class VolumeClient:
         self.pages_read += len(pages) - pages.count(None)
         return pages
 
-    async def _read(
+    async def _read[T](
         self,
         path: ReadPath,
         what: object,
-        ask: Ask[_T],
+        ask: Ask[T],
         node: NodeName | None,
         *,
         pages: bool = False,
         within_s: float | None = None,
         vital: bool = False,
-    ) -> _T:
+    ) -> T:
         clients = self.with_pages if pages else self._group.clients
         if node is None:
             return await path.read(clients, what, ask, vital=vital)
@@ -539,5 +537,5 @@ class VolumeClient:
             raise Unreachable(f"{node} is not one of the storage nodes: {', '.join(clients)}")
         return await ask(client, within_s or self._limits.bulk.total_s)
 
-    async def _ask_all(self, what: str, call: Call[_T], *, needed: int) -> dict[NodeName, _T]:
+    async def _ask_all[T](self, what: str, call: Call[T], *, needed: int) -> dict[NodeName, T]:
         return await self._group.quorum(what, call, needed, linger_s=math.inf)

@@ -5,14 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Coroutine, Iterable, Sequence
 from contextlib import aclosing
-from typing import TypeVar
 
 from boreal.rpc.generated import compute_pb2
 from compute_node.verify.comparison import Verification
 from compute_node.verify.findings import Difference, Finding, NotCompared
 from compute_node.verify.targets import Target, runs, with_storage
 
-_T = TypeVar("_T")
 _RUNS_A_NODE = 2
 """The number of block batches compared at a time for each storage node, so that none is idle."""
 _PROGRESS_PAGES = 256
@@ -66,11 +64,11 @@ async def events(
     yield compute_pb2.VerifyEvent(summary=summary)
 
 
-async def _concurrently(
-    calls: Iterable[Coroutine[None, None, _T]], width: int
-) -> AsyncGenerator[_T]:
+async def _concurrently[T](
+    calls: Iterable[Coroutine[None, None, T]], width: int
+) -> AsyncGenerator[T]:
     """Run the calls, `width` at a time, and yield their results in completion order."""
-    running: set[asyncio.Task[_T]] = set()
+    running: set[asyncio.Task[T]] = set()
     try:
         for call in calls:
             running.add(asyncio.create_task(call))

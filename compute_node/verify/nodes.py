@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import TypeVar
 
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.errors import (
@@ -20,7 +19,6 @@ from boreal.types import BlockNumber, Lsn, NodeName, RelationFork
 from compute_node.storage.client import Deadlines, StorageClient, VolumeEpoch
 from compute_node.storage.volume_client import VolumeClient
 
-_T = TypeVar("_T")
 _CALL_S = 60.0
 _INDEX_S = 600.0
 """How long a node's index may take to reach the comparison LSN."""
@@ -31,8 +29,8 @@ attempts often time out.
 _RETRY_PAUSE_S = 0.2
 
 
-def split_by_majority(
-    answers: Mapping[NodeName, _T], same: Callable[[_T], object] = lambda answer: answer
+def split_by_majority[T](
+    answers: Mapping[NodeName, T], same: Callable[[T], object] = lambda answer: answer
 ) -> tuple[list[NodeName], list[NodeName]]:
     """Split the nodes into the majority and the rest, comparing `same(answer)`. Pure.
 
@@ -118,7 +116,7 @@ class VerifyNodes:
             ),
         )
 
-    async def _ask(self, name: NodeName, call: Callable[[], Awaitable[_T]]) -> _T | BorealError:
+    async def _ask[T](self, name: NodeName, call: Callable[[], Awaitable[T]]) -> T | BorealError:
         indexing = LoadAwareTimeout(_INDEX_S)
         failing: LoadAwareTimeout | None = None
         while True:

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final, Self, TypeVar
+from typing import Final, Self
 from urllib.parse import urlsplit
 
 import grpc
@@ -51,7 +51,6 @@ _TRANSIENT: Final = (
     grpc.StatusCode.INTERNAL,
 )
 
-_Answer = TypeVar("_Answer")
 _log = logs.Log()
 
 
@@ -212,7 +211,7 @@ class Etcd:
         for member in self._members:
             member.close()
 
-    def _write(self, call: Callable[[_Member], _Answer]) -> _Answer:
+    def _write[Answer](self, call: Callable[[_Member], Answer]) -> Answer:
         """Make a call that writes. If etcd is full, free space and try once more."""
         try:
             return self._call(call)
@@ -250,7 +249,7 @@ class Etcd:
     def _alarm(self, request: etcd_pb2.AlarmRequest) -> etcd_pb2.AlarmResponse:
         return self._call(lambda member: member.maintenance.Alarm(request, timeout=_CALL_S))
 
-    def _call(self, call: Callable[[_Member], _Answer]) -> _Answer:
+    def _call[Answer](self, call: Callable[[_Member], Answer]) -> Answer:
         deadline = time.monotonic() + _RETRY_FOR_S
         while True:
             at = self._at

@@ -224,7 +224,7 @@ class RegionsService(regions_pb2_grpc.RegionsServicer):
             call.record.CopyFrom(states[0].record)
         try:
             states += (await self._call(call.region, RegionRequest(leave=call))).clusters
-        except (Unreachable, UnknownOutcome):
+        except Unreachable, UnknownOutcome:
             if not states:
                 raise
         if states:

@@ -43,7 +43,7 @@ class TaskList:
             service, members = entry.service, entry.service.storage.members()
             inputs = (entry.spec, service.state.current, service.settings, entry.ended, members)
             tasks = before.get(entry)
-            if tasks is None or not all(map(is_, inputs, tasks.inputs)):
+            if tasks is None or not all(map(is_, inputs, tasks.inputs, strict=False)):
                 tasks = _derive(entry, inputs)
                 changed.append(entry)
             self._tasks[entry] = tasks

@@ -20,7 +20,7 @@ from boreal.rpc.generated.diagnostics_pb2 import ProcessLogRequest
 from control_plane.runtime.kubernetes_objects import INSTANCE_LABEL
 
 
-async def read_pod_log(request: ProcessLogRequest) -> AsyncGenerator[bytes, None]:
+async def read_pod_log(request: ProcessLogRequest) -> AsyncGenerator[bytes]:
     """Stream the log of a process's pod. Raises BadUsage unless exactly one pod matches."""
     namespace = Namespace()
     pods = await namespace.objects("Pod")

@@ -14,7 +14,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from boreal.client.capacity import add_instance
 from boreal.concurrency.tasks import TaskGroup
@@ -52,7 +52,6 @@ _ROTATE_S: Final = 5.0
 _PORT_RELEASE_S: Final = 3.0
 _SERVICES: Final = (ENDPOINTS, AWS, REPLICATOR, WAREHOUSE)
 
-_T = TypeVar("_T")
 _log = logs.Log()
 
 
@@ -197,7 +196,7 @@ class LocalRuntime(Runtime):
         directory = self._directory(spec.name)
         return cluster.load(directory) if data_dir.has_cluster(directory) else None
 
-    async def _in_thread(self, work: Callable[[], _T]) -> _T:
+    async def _in_thread[T](self, work: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._threads, work)
 
     # --- in a thread -----------------------------------------------------------------------------

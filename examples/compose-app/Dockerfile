@@ -1,4 +1,4 @@
-FROM python:3.11-slim-bookworm
+FROM python:3.14-slim-bookworm
 WORKDIR /app
 COPY . .
 RUN python3 -m venv /venv && /venv/bin/pip install --quiet --requirement requirements.txt

@@ -7,7 +7,6 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
 
 from boreal.client.catalog import is_serving
 from boreal.client.control import ControlClient
@@ -33,8 +32,6 @@ from lab.faults_spec import DISK_FAULTS, INSTANCE_FAULTS, NETWORK_FAULTS, FaultK
 from lab.roles import Status, topology_of
 from lab.server_crashes import Crashes, CrashLog
 
-_T = TypeVar("_T")
-
 
 class LocalDeployment:
     """The `Deployment` of a cluster of local processes in a data directory."""
@@ -57,7 +54,7 @@ class LocalDeployment:
         """
         return cluster.load(self.state_dir)
 
-    def call(self, request: Request[_T]) -> _T:
+    def call[T](self, request: Request[T]) -> T:
         """Make a call to the cluster's control plane, and return its result."""
         return self._control.call(self.config, request)
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from boreal.errors import ProcessFailed
 from boreal.system.files import write_atomic
@@ -16,11 +16,9 @@ from lab.deployments.container_needs import Setup, is_instance
 from lab.deployments.exec_session import ContainerShell
 
 _MAX_THREADS: Final = 32
-_T = TypeVar("_T")
-_R = TypeVar("_R")
 
 
-def concurrently(call: Callable[[_T], _R], items: Iterable[_T]) -> list[_R]:
+def concurrently[T, R](call: Callable[[T], R], items: Iterable[T]) -> list[R]:
     """Apply `call` to all items at once in threads, and return the results in order."""
     with ThreadPoolExecutor(_MAX_THREADS) as pool:
         return [future.result() for future in [pool.submit(call, item) for item in items]]

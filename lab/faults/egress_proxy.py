@@ -57,7 +57,7 @@ class EgressProxy:
     ) -> None:
         try:
             packed, port = _DESTINATION.unpack(await reader.readexactly(_DESTINATION.size))
-        except (asyncio.IncompleteReadError, OSError):  # the service was killed
+        except asyncio.IncompleteReadError, OSError:  # the service was killed
             writer.close()
             return
         address = IPv6Address(packed)

@@ -161,5 +161,5 @@ class FleetChanges:
         """
         try:
             return self._deployment.call(lambda remote: remote.storage.nodes())
-        except (Unreachable, UnknownOutcome):
+        except Unreachable, UnknownOutcome:
             return ListNodesResponse()

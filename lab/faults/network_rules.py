@@ -115,5 +115,8 @@ class NetworkRules:
 
 
 def _rule(value: dict[str, Any]) -> Rule:
-    groups = {"senders": tuple(value["senders"]), "receivers": tuple(value["receivers"])}
+    groups: dict[str, Any] = {
+        "senders": tuple(value["senders"]),
+        "receivers": tuple(value["receivers"]),
+    }
     return Rule(**(value | groups))

@@ -182,7 +182,7 @@ class RegionInjector:
         try:
             complete_unix_us = move(target).complete_unix_us
             self._log(f"{kind} from {former} to {target}, in {self._clock() - began_s:.1f} s")
-        except (Refused, Unreachable):
+        except Refused, Unreachable:
             raise
         except BorealError as error:  # if it has started, the checkers judge its outcome
             has_answer = False

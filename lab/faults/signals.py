@@ -59,7 +59,7 @@ def postgres_processes(data_dir: Path, name: str) -> list[psutil.Process]:
         # The file may be stale, and its pid reused.
         is_ours = postmaster.name() == "postgres" and str(pgdata) in postmaster.cmdline()
         children = postmaster.children() if is_ours else []
-    except (FileNotFoundError, IndexError, psutil.Error):
+    except FileNotFoundError, IndexError, psutil.Error:
         return []
     return [postmaster, *children] if children else []
 
@@ -67,7 +67,7 @@ def postgres_processes(data_dir: Path, name: str) -> list[psutil.Process]:
 def _mysqld(name: str, agent_pid: int | None) -> list[psutil.Process]:
     try:
         return [each for each in _agent(name, agent_pid).children() if each.name() == "mysqld"]
-    except (BadUsage, psutil.Error):  # the instance is restarting
+    except BadUsage, psutil.Error:  # the instance is restarting
         return []
 
 

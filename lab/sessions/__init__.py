@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Mapping
 from contextlib import closing
-from typing import TypeVar
 
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.engines import MYSQL, POSTGRES
@@ -26,7 +25,6 @@ __all__ = [
 
 _RETRY_TIMEOUT_S = 60.0
 _POLL_S = 0.1
-_T = TypeVar("_T")
 
 
 def engine_of(dsn: str) -> str:
@@ -42,7 +40,7 @@ def connect(dsn: str, timeout_s: float) -> Session:
     return session
 
 
-def retrying(dsn: str, read: Callable[[Session], _T], timeout_s: float = _RETRY_TIMEOUT_S) -> _T:
+def retrying[T](dsn: str, read: Callable[[Session], T], timeout_s: float = _RETRY_TIMEOUT_S) -> T:
     """Call `read` on a new session, and retry after each SqlError.
 
     Raises ProcessFailed on timeout.
@@ -58,16 +56,16 @@ def retrying(dsn: str, read: Callable[[Session], _T], timeout_s: float = _RETRY_
             time.sleep(_POLL_S)
 
 
-def once_applied(
-    dsn: str, instances: Mapping[str, str], read: Callable[[Session], _T]
-) -> dict[str, _T]:
+def once_applied[T](
+    dsn: str, instances: Mapping[str, str], read: Callable[[Session], T]
+) -> dict[str, T]:
     """Call `read` on each instance once it shows the commits of the writer `dsn`.
 
     Returns the results by instance. Raises ProcessFailed.
     """
     mark = retrying(dsn, lambda session: session.committed())
 
-    def then_read(session: Session) -> _T:
+    def then_read(session: Session) -> T:
         session.require_applied(mark)
         return read(session)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Generator
-from typing import Any, TypeVar
+from typing import Any
 
 import psycopg
 from psycopg import generators, sql, waiting
@@ -28,12 +28,9 @@ _TOPOLOGY_QUERIES = """select pid from pg_stat_activity
     where query ~ 'pg_catalog[.]aurora_replica_status' and pid <> pg_backend_pid()"""
 _CHECK_HEAP = "select blkno, msg from verify_heapam(%s::oid) limit 10"
 _CHECK_INDEX = "select bt_index_check(%s::oid, heapallindexed => true)"
-_T = TypeVar("_T")
-_W = TypeVar("_W")
-_R = TypeVar("_R")
 
 
-def _within(timeout_s: float, steps: Generator[_W, _R, _T]) -> Generator[_W, _R, _T]:
+def _within[W, R, T](timeout_s: float, steps: Generator[W, R, T]) -> Generator[W, R, T]:
     """Add a timeout to one of psycopg's I/O generators, which is resumed at least every
     `_POLL_S`.
     """
@@ -46,14 +43,14 @@ def _within(timeout_s: float, steps: Generator[_W, _R, _T]) -> Generator[_W, _R,
                 raise psycopg.OperationalError("timeout expired")
             awaited = steps.send(ready)
     except StopIteration as done:
-        result: _T = done.value
+        result: T = done.value
         return result
 
 
 class _Connection(psycopg.Connection[tuple[Any, ...]]):
     left_s = float("inf")
 
-    def wait(self, gen: PQGen[_T], *_arguments: Any, **_options: Any) -> _T:
+    def wait[T](self, gen: PQGen[T], *_arguments: Any, **_options: Any) -> T:
         """Wait for a reply until the session's deadline.
 
         Only the newest psycopg takes a timeout itself.

@@ -101,7 +101,7 @@ class LedgerRun:
             return op.asked_s > now_s and by in ("", op.instance) and op.instance != other_than
 
         def done() -> bool:
-            recent = map(_commits, self._clients, seen)
+            recent = map(_commits, self._clients, seen, strict=False)
             return all(sum(map(counts, ops)) >= commits for ops in recent)
 
         def failure() -> ProcessFailed:

@@ -102,7 +102,7 @@ def _prove(segments: Mapping[Lsn, Path], last: Lsn, log_format: LogFormat) -> Pr
             continue
         try:
             sidecar = Sidecar(sidecar_path(path.parent, at), at, writable=False)
-        except (FileNotFoundError, CorruptData):
+        except FileNotFoundError, CorruptData:
             return None
         data = path.read_bytes().ljust(WAL_SEGMENT_BYTES, b"\0")
         images.append(SegmentImage(start=at, data=data, crcs=list(sidecar.crcs), tail=sidecar.tail))

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, BinaryIO, Final, Protocol, TypeVar
+from typing import Any, BinaryIO, Final, Protocol
 
 import lmdb
 
@@ -30,8 +30,6 @@ _SHRINK_FACTOR: Final = 4
 twice as many pages free as are in use.
 """
 _SLACK_BYTES: Final = 2 << 20
-
-_T = TypeVar("_T")
 
 
 class Snapshot(Protocol):
@@ -93,7 +91,7 @@ class Database:
         self._snapshot = snapshot
         self._thread.submit(snapshot.renew)
 
-    async def write(self, work: Callable[[], _T]) -> _T:
+    async def write[T](self, work: Callable[[], T]) -> T:
         """Run `work` in the writing thread, and return its result. Raises DiskFull.
 
         If `work` fills the map, the map grows and `work` runs again, so it may commit one
@@ -107,7 +105,7 @@ class Database:
                 except lmdb.MapFullError:
                     self._grow()
 
-    def write_now(self, work: Callable[[], _T]) -> _T:
+    def write_now[T](self, work: Callable[[], T]) -> T:
         """Run `work` in the calling thread, growing the map and retrying if that fills up.
 
         Nothing else may be using the database. `work` may commit one transaction at most.
@@ -167,7 +165,7 @@ class Database:
             self._snapshot.close()
         self._environment.close()
 
-    def _commit(self, work: Callable[[], _T]) -> _T:
+    def _commit[T](self, work: Callable[[], T]) -> T:
         try:
             return work()
         finally:
@@ -181,7 +179,7 @@ class Database:
             self._snapshot.renew()
         replaced.close()
 
-    async def _in_thread(self, work: Callable[[], _T]) -> _T:
+    async def _in_thread[T](self, work: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work)
 
     def _open(self) -> None:

@@ -214,7 +214,7 @@ class IndexView:
         rows = newest_images(self._images, state.key, blocks, lsn)
         found = {block for block, image_lsn in positions_of_rows(rows) if image_lsn > since}
         bounds = self.chains(state.key, blocks, [since] * len(blocks), lsn).bounds
-        found.update(compress(blocks, map(ne, bounds, bounds[1:])))
+        found.update(compress(blocks, map(ne, bounds, bounds[1:], strict=False)))
         if state.origin > since:
             pages = (PageKey(fork, BlockNumber(block)) for block in blocks)
             found.update(page.block for page in pages if self.origin(page, lsn).since > since)

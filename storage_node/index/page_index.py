@@ -17,7 +17,7 @@ import shutil
 from collections.abc import Callable, Sequence
 from itertools import islice
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from boreal.engines.interface import PageFormat
 from boreal.errors import BelowLogStart, CorruptData
@@ -56,7 +56,6 @@ _LAYERS_RETAINED = 16
 _MARKED_PER_SLICE = 1024
 
 _log = logs.Log()
-_T = TypeVar("_T")
 
 
 class PageIndex:
@@ -436,7 +435,7 @@ class PageIndex:
 
     # -------------------------------------------------------------------------------------------
 
-    async def _write(self, work: Callable[[], _T]) -> _T:
+    async def _write[T](self, work: Callable[[], T]) -> T:
         """Run `work` in the writing thread. It may run again after its transaction failed."""
         result = await self._database.write(work)
         self.images.changed.set()

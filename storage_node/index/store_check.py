@@ -86,7 +86,7 @@ def row_page(key: bytes) -> PageKey | None:
     """The page that a row's key names; None if the key is malformed."""
     try:
         return page_of_key(key[:PAGE_KEY_BYTES])
-    except (ValueError, struct.error):
+    except ValueError, struct.error:
         return None
 
 

@@ -48,7 +48,7 @@ class BundleCopy:
             try:
                 await self._copy_contents(offer)
                 await asyncio.to_thread(self._store.put_manifest, offer.manifest)
-            except (NoBundle, CorruptData):
+            except NoBundle, CorruptData:
                 if offer is offers[0]:
                     raise  # an older one may just have left the restore window
         return self._others

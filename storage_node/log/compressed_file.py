@@ -11,8 +11,8 @@ from __future__ import annotations
 
 import os
 import struct
-import sys
 from collections.abc import Callable
+from compression import zstd
 from itertools import accumulate
 from pathlib import Path
 from typing import Final
@@ -23,11 +23,6 @@ from boreal.errors import CorruptWal
 from boreal.security.encryption import VolumeCipher
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn
 from storage_node.disk import Pread
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 SCRATCH_FILE: Final = "compressed.new"
 """The temporary name, in the WAL directory, of a compressed file until it replaces the original."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from boreal.errors import BelowLogStart, BorealError, NotIndexedYet, StaleEpoch, Unreachable
 from boreal.rpc.edge import calling, fork_from_wire, fork_to_wire, open_channel, volume_ref
@@ -21,7 +21,6 @@ _SURVEY_S: Final = 5.0
 _READ_S: Final = 45.0
 """The deadline of a read from one peer, which may take much redo."""
 
-_T = TypeVar("_T")
 _Runs = Sequence[tuple[RelationFork, range]]
 
 
@@ -125,10 +124,10 @@ class CopySources:
             found = [others.get(_first_page(run), run) for run in found]
         return found
 
-    async def _from_all(
-        self, what: str, ask: Callable[[_Stub, common_pb2.VolumeRef], Awaitable[_T]]
-    ) -> list[_T]:
-        async def answers(address: str) -> list[_T]:
+    async def _from_all[T](
+        self, what: str, ask: Callable[[_Stub, common_pb2.VolumeRef], Awaitable[T]]
+    ) -> list[T]:
+        async def answers(address: str) -> list[T]:
             try:
                 return [await self._call(address, what, ask)]
             except BorealError:
@@ -137,9 +136,9 @@ class CopySources:
         found = await asyncio.gather(*map(answers, self._order))
         return [answer for each in found for answer in each]
 
-    async def _from_any(
-        self, what: str, lsn: Lsn, ask: Callable[[_Stub, common_pb2.VolumeRef], Awaitable[_T]]
-    ) -> _T:
+    async def _from_any[T](
+        self, what: str, lsn: Lsn, ask: Callable[[_Stub, common_pb2.VolumeRef], Awaitable[T]]
+    ) -> T:
         failures: list[BorealError] = []
         for address in list(self._order):
             try:
@@ -152,9 +151,9 @@ class CopySources:
             raise BelowLogStart(f"the pages as of {format_lsn(lsn)} are gone: {why}", start_lsn=lsn)
         raise Unreachable(f"no storage node sends the pages of {self._volume}: {why}")
 
-    async def _call(
-        self, address: str, what: str, ask: Callable[[_Stub, common_pb2.VolumeRef], Awaitable[_T]]
-    ) -> _T:
+    async def _call[T](
+        self, address: str, what: str, ask: Callable[[_Stub, common_pb2.VolumeRef], Awaitable[T]]
+    ) -> T:
         """Call one peer. If it fails, it becomes the last to be asked."""
         stub: _Stub = storage_pb2_grpc.StoragePagesStub(self._channels[address])
         while True:

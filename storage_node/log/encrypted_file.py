@@ -134,8 +134,8 @@ class EncryptedPages:
         """Yield the tail slots that decrypt, newest first."""
         data = self._pread(self._descriptor, 2 * TAIL_SLOT_BYTES, TAILS_AT)
         slots = [data[at : at + TAIL_SLOT_BYTES] for at in (0, TAIL_SLOT_BYTES)]
-        found = [(*_TAIL_HEAD.unpack_from(s), s) for s in slots if len(s) == TAIL_SLOT_BYTES]
-        for sequence, filled_bytes, slot in sorted(found, reverse=True):
+        found = [(_TAIL_HEAD.unpack_from(s), s) for s in slots if len(s) == TAIL_SLOT_BYTES]
+        for (sequence, filled_bytes), slot in sorted(found, reverse=True):
             if filled_bytes > WAL_SEGMENT_BYTES:
                 continue
             number, rest_bytes = divmod(filled_bytes, PAGE_BYTES)
@@ -206,7 +206,7 @@ class EncryptedSegmentFile:
             self._pages = EncryptedPages(self.descriptor, start, cipher)
             newest, before = self._pages.newest()
             self._write_again(newest, before)
-        except (CorruptData, OSError):
+        except CorruptData, OSError:
             os.close(self.descriptor)
             raise
         self.durable = WritePosition(newest.filled_bytes, newest.rest, newest.tag)

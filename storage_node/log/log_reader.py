@@ -247,7 +247,7 @@ class LogReader:
         self._release_outdated()
         try:
             opened = self._segment(lsn)
-        except (CorruptData, OSError):
+        except CorruptData, OSError:
             return None
         if opened.descriptor < 0 and isinstance(opened, CompressedSegment):
             if not opened.note_redo():

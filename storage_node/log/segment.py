@@ -286,7 +286,7 @@ class Segment:
         self.joining = False
         try:
             self._make_durable(cleared)
-        except (DiskFull, OSError):
+        except DiskFull, OSError:
             self.joining = True
             raise
         self._heard_at = self._clock()  # the former copy may have renewed a lease until now
@@ -595,7 +595,7 @@ def _open_shared_state(layout: VolumeLayout) -> SharedState:
     """Open the state that the log and page processes share, or create it."""
     try:
         shared = SharedState(layout.shared)
-    except (FileNotFoundError, CorruptData):
+    except FileNotFoundError, CorruptData:
         shared = SharedState.create(layout.shared)
     # The shared file is not synced and may be stale, so the GC positions start over.
     shared.gc_horizon = shared.gc_cutoff = shared.reclaim_lsn = Lsn(0)

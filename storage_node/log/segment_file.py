@@ -196,7 +196,7 @@ class SegmentFile:
         """
         try:
             sidecar = Sidecar(sidecar_path(path.parent, start), start, writable=True)
-        except (FileNotFoundError, CorruptData):
+        except FileNotFoundError, CorruptData:
             sidecar = Sidecar.create(path.parent, start)
         if sidecar.tail.filled_bytes > WAL_SEGMENT_BYTES:
             sidecar.tail = Tail(0, 0)

@@ -81,9 +81,11 @@ class PageBatch:
         Its `lsns` are the LSNs of those images, and do not advance when WAL records are applied.
         """
         self.origins = _origins(view, fork, blocks, lsn)
-        self.ends = array("Q", map(max, self.run.lsns, [each.since for each in self.origins]))
+        self.ends = array(
+            "Q", map(max, self.run.lsns, [each.since for each in self.origins], strict=False)
+        )
         self._entries, self._bounds = view.chains(state.key, blocks, self.ends, lsn)
-        self.lengths: list[int] = list(map(sub, self._bounds[1:], self._bounds))
+        self.lengths: list[int] = list(map(sub, self._bounds[1:], self._bounds, strict=False))
         """The length of each page's redo chain: the WAL records to apply to reach `lsn`."""
         self._at_record_end = view.is_record_end(lsn)
         self._next, self._stop = self._bounds[:-1], self._bounds[:-1]

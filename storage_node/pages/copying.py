@@ -160,7 +160,7 @@ async def _read(
     """
     try:
         runs = await read_runs(volume, fork, blocks, lsn)
-    except (NotMaterializable, RedoFailed):  # usually it fails on every node
+    except NotMaterializable, RedoFailed:  # usually it fails on every node
         if len(blocks) == 1:
             yield CopiedRun(fork, blocks.start, None)
             return

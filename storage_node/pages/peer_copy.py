@@ -19,7 +19,7 @@ import struct
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Iterator, Mapping
 from contextlib import aclosing, closing, suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from boreal.concurrency.threads import in_thread
 from boreal.errors import BelowLogStart, BorealError, MalformedRequest, NotIndexedYet
@@ -56,7 +56,6 @@ that is being compared, and how many of its pages are done.
 """
 
 _log = logs.Log()
-_T = TypeVar("_T")
 
 
 async def copy_from_peers(
@@ -300,9 +299,9 @@ def _batches(runs: Runs, page_bytes: int) -> Iterator[Runs]:
         yield batch
 
 
-async def _ahead(jobs: Iterable[Coroutine[Any, Any, _T]]) -> AsyncGenerator[_T]:
+async def _ahead[T](jobs: Iterable[Coroutine[Any, Any, T]]) -> AsyncGenerator[T]:
     """Yield the results of `jobs` in order, running the next ones while the caller handles one."""
-    running: deque[asyncio.Task[_T]] = deque()
+    running: deque[asyncio.Task[T]] = deque()
     try:
         for job in jobs:
             running.append(asyncio.create_task(job))

@@ -224,7 +224,7 @@ async def _check_layer(step: Step, key: bytes) -> bytes | None:
         return None
     try:
         step.checked_bytes += await in_thread(_read_layer, layer)
-    except (CorruptData, FileNotFoundError):
+    except CorruptData, FileNotFoundError:
         await step.repair_layer(layer)
     return layer.end.to_bytes(_LSN_BYTES)
 

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from boreal.concurrency.threads import in_thread
 from boreal.errors import BorealError, CorruptData, NoBundle, QuorumUnavailable
@@ -23,8 +23,6 @@ from storage_node.scrub.step import SUSPECTS, Finding, Part, Step, cause_of
 
 _STEP_BYTES: Final = 16 * 1024 * 1024
 _STEP_FILES: Final = 512
-
-_T = TypeVar("_T")
 
 
 @dataclass(slots=True)
@@ -182,7 +180,7 @@ class _Repair:
     async def _chunks(self, sha256: bytes, name: NodeName, epoch: Epoch) -> list[bytes]:
         return [data async for data in self.peers.bundle_content(name, self.volume, epoch, sha256)]
 
-    async def _from_any(self, fetch: Callable[[NodeName, Epoch], Awaitable[_T]]) -> _T | None:
+    async def _from_any[T](self, fetch: Callable[[NodeName, Epoch], Awaitable[T]]) -> T | None:
         """Call `fetch` on each peer until one succeeds, and return its result. Returns None if
         every peer has bundles but lacks the wanted file; other failures raise NoBundle.
         """

@@ -78,7 +78,7 @@ class PageChecker:
             try:
                 with calling("the page process", "ScrubPages"):
                     answer = await pages.ScrubPages(request, timeout=_TIMEOUT_S)
-            except (Unreachable, UnknownOutcome):
+            except Unreachable, UnknownOutcome:
                 self._deaths.setdefault(step, set()).add(process)
                 raise
         self._deaths.pop(step, None)

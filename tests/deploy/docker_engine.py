@@ -5,6 +5,7 @@ Also the base image that the Dockerfile asks for, made by debootstrap where no r
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import shutil
@@ -15,16 +16,19 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import rattler
+
+from boreal.installation import conda
 from tests.support.incidents import find_incidents
 from tests.support.services import unavailable
 from tests.support.waiting import TIMEOUT_S
 
-BASE_IMAGE = "python:3.11-slim-bookworm"
+BASE_IMAGE = "python:3.14-slim-bookworm"
 DEAD_PROXY = "http://127.0.0.1:9"
 _START_S = 60.0
 _PULL_S = 120.0
 _BOOTSTRAP_S = 900.0
-_DEBIAN = "python3,python3-venv,python3-pip,ca-certificates,locales"
+_DEBIAN = "ca-certificates,locales,netbase,tzdata"
 
 
 def docker(*arguments: str, timeout_s: float = TIMEOUT_S, check: bool = True) -> str:
@@ -148,7 +152,21 @@ def need_base_image() -> None:
 
 
 def _bootstrap(root: Path) -> None:
-    """Make a stand-in for the base image from Debian's own Python 3.11."""
+    """Make a stand-in for the base image from Debian and conda-forge's Python."""
     options = ["--variant=minbase", f"--include={_DEBIAN}", "bookworm", str(root)]
     run(["debootstrap", *options], timeout_s=_BOOTSTRAP_S)
+    asyncio.run(_install_python(root))
+    for name in ("python", "python3"):
+        (root / "usr/local/bin" / name).symlink_to("/opt/python/bin/python3")
     run(["sh", "-c", f"tar -C {root} -c . | docker import - {BASE_IMAGE}"], timeout_s=_BOOTSTRAP_S)
+
+
+async def _install_python(root: Path) -> None:
+    records = await rattler.solve(
+        [conda.configured_channel()],
+        ["python=3.14", "python-gil", "pip"],
+        virtual_packages=rattler.VirtualPackage.detect(),
+    )
+    await rattler.install(
+        records, root / "opt/python", alternative_target_prefix="/opt/python", show_progress=False
+    )

@@ -74,7 +74,7 @@ def _downloads() -> Iterator[None]:
             added.callback(_remove_wheels)
         if not (marker := _WHEELS / "platform").exists():
             added.callback(marker.unlink, missing_ok=True)
-        if sys.version_info[:2] == (3, 11):  # the image's
+        if sys.version_info[:2] == (3, 14):  # the image's
             installed = (f"VENV={Path(sys.executable).parents[1]}", "--old-file=setup")
             run(["make", "-C", str(REPOSITORY), *installed, "wheels"], timeout_s=_BUILD_S)
         else:  # the build asks PyPI, but uses the engines and the libraries

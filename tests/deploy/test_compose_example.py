@@ -32,7 +32,7 @@ def example(image):
 def test_the_application_passes_also_after_a_second_start(example):
     directory, run_compose = example
     requirements = directory / "requirements.txt"  # containers here may have no network
-    wanted = ["--python-version=3.11", "--only-binary=:all:", f"--requirement={requirements}"]
+    wanted = ["--python-version=3.14", "--only-binary=:all:", f"--requirement={requirements}"]
     run([sys.executable, "-m", "pip", "download", f"--dest={directory}", *wanted], timeout_s=300)
     requirements.write_text(f"--no-index\n--find-links .\n{requirements.read_text()}")
     for _ in range(2):

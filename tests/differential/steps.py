@@ -31,7 +31,7 @@ class Step:
             operation, seed, *words = text.split(":")
             options = dict(word.split("=") for word in words if word != "aws")
             return cls(operation, int(seed), "aws" in words, **options)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             form = "OPERATION:SEED[:aws][:kill=PROCESS][:overlap=OPERATION]"
             raise ValueError(f"{text!r} is not of the form {form}") from None
 

@@ -95,7 +95,7 @@ def peak_bytes(*directories):
 
     def sample():
         while not ended.wait(0.2):
-            peaks[:] = map(max, peaks, map(stored_bytes, directories))
+            peaks[:] = map(max, peaks, map(stored_bytes, directories), strict=False)
 
     thread = Thread(target=sample)
     thread.start()

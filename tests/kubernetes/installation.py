@@ -112,7 +112,7 @@ class Installation:
         def listed():
             try:
                 return self.catalog(lambda catalog: catalog.listing())
-            except (Unreachable, UnknownOutcome):
+            except Unreachable, UnknownOutcome:
                 return None
 
         return {each.spec.name: each for each in _poll(listed, "the control plane").entries}

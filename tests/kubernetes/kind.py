@@ -125,7 +125,7 @@ def is_healthy(cluster: str = "main", instances: int = 3) -> bool:
     """Whether six storage nodes have the cluster's WAL, and that many instances serve."""
     try:
         found = status(cluster)
-    except (AssertionError, ValueError):  # no control plane leads, or that pod is restarting
+    except AssertionError, ValueError:  # no control plane leads, or that pod is restarting
         return False
     lags = [row["lag_bytes"] for row in found["storage"] if row["alive"]]
     near = all(lag is not None and lag < 1 << 20 for lag in lags)

@@ -45,7 +45,9 @@ def released_image(dsn, source):
     if any((source / wheels).glob("*.whl")):  # the release has other dependencies
         download = [sys.executable, REPOSITORY / "deploy/download_wheels.py", wheels]
         subprocess.run(download, cwd=source, check=True, timeout=1200)
-    options = ("--force-rm", f"--tag={image}", f"--file={source}/deploy/Dockerfile")
+    dockerfile = source / "deploy/Dockerfile"  # the wheels are for this checkout's Python
+    dockerfile.write_text(dockerfile.read_text().replace("3.11", "3.14"))
+    options = ("--force-rm", f"--tag={image}", f"--file={dockerfile}")
     docker("build", *options, str(source), timeout_s=1200)
     try:
         kind.driver("load", image)

@@ -25,7 +25,7 @@ from tests.support.wheels import uv, uv_variables
 
 pytestmark = pytest.mark.timeout(1800)
 
-OLDEST_PYTHON = "3.11"
+OLDEST_PYTHON = "3.14"
 METADATA = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 LOWEST = ("--resolution=lowest-direct", "pytest>=8.3", "boto3>=1.41")
 DATA_API, OWN_PACKAGE = "checks/test_orders.py", "checks/test_own.py"

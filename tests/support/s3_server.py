@@ -132,6 +132,6 @@ def takes_objects(client) -> bool:
             client.create_bucket(Bucket=BUCKET)
         client.put_object(Bucket=BUCKET, Key="probe", Body=bytes(65536))
         client.delete_object(Bucket=BUCKET, Key="probe")
-    except (BotoCoreError, ClientError):
+    except BotoCoreError, ClientError:
         return False
     return True

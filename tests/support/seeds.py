@@ -5,12 +5,10 @@ from __future__ import annotations
 import os
 import random
 from collections.abc import Sequence
-from typing import TypeVar
 
 import pytest
 
 SEED_VARIABLE = "BOREAL_TEST_SEED"
-_Case = TypeVar("_Case")
 
 
 def seeds(count: int, *, long: int) -> list[object]:
@@ -19,7 +17,7 @@ def seeds(count: int, *, long: int) -> list[object]:
     return [*range(count), *more]
 
 
-def sample(name: str, cases: Sequence[_Case], count: int = 1) -> list[_Case]:
+def sample[Case](name: str, cases: Sequence[Case], count: int = 1) -> list[Case]:
     """`count` of the cases, chosen by `name` and BOREAL_TEST_SEED; every case if that is `all`.
 
     `make long` passes the commit as the seed, so that each run tries other cases.

@@ -8,7 +8,7 @@ import shutil
 from collections.abc import Coroutine, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from boreal.archive.store import Store
 from boreal.archive.store.directory import RESERVE_BYTES
@@ -19,8 +19,6 @@ from boreal.system.files import make_private_directory
 _OWNERS: Final = ".boreal"
 """The directory of the ownership marker: one file, named for the integration that writes here."""
 _NOTICE: Final = b"The Boreal integration that this file is named for writes these tables.\n"
-
-_T = TypeVar("_T")
 
 
 class NotOurs(Refused):
@@ -175,7 +173,7 @@ class TableStore:
                 return True
         return False
 
-    def _run(self, call: Coroutine[Any, Any, _T]) -> _T:
+    def _run[T](self, call: Coroutine[Any, Any, T]) -> T:
         tasks = (work := self._loop.create_task(call), self._loop.create_task(self._stopped.wait()))
         self._loop.run_until_complete(asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED))
         for task in tasks:

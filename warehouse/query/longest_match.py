@@ -51,7 +51,7 @@ def counterexample(pieces: tuple[str, ...]) -> str | None:
     """
     try:
         return _Automaton(pieces).search() if len(pieces) <= _MAX_PIECES else None
-    except (_TooComplex, re.error):
+    except _TooComplex, re.error:
         return None
 
 

@@ -70,7 +70,9 @@ def on_rows(node: exp.Expr, sql_of: Callable[[exp.Expr], str]) -> str | None:
         for one, other in zip(left[-2::-1], others[0][-2::-1], strict=True):
             sql = f"CASE WHEN {one} = {other} THEN {sql} ELSE {one} {operator} {other} END"
         return sql
-    equal = " OR ".join(" AND ".join(map("{} = {}".format, left, each)) for each in others)
+    equal = " OR ".join(
+        " AND ".join(map("{} = {}".format, left, each, strict=False)) for each in others
+    )
     return f"(NOT ({equal}))" if isinstance(node, exp.NEQ) else f"({equal})"
 
 

@@ -110,7 +110,7 @@ def parse_view(definition: str) -> exp.Query | None:
         tokens = list(_without_lambdas(DuckDB().tokenize(definition)))
         parser = _ViewParser(dialect=DuckDB(), max_nodes=_NODES_PER_TOKEN * len(tokens))
         tree = parser.parse(tokens, definition)[0]
-    except (SqlglotError, RecursionError):
+    except SqlglotError, RecursionError:
         return None
     return tree.expression if tree and isinstance(tree.expression, exp.Query) else None
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Final, TypeVar
+from typing import Final
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -33,8 +33,6 @@ _CALENDAR: Final = {
     Kind.TIMESTAMPTZ: (pa.timestamp("us", "UTC"), literals.parse_timestamp),
 }
 _UUID: Final = r"^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$"
-
-_Parsed = TypeVar("_Parsed")
 
 
 class _Unfit(Exception):
@@ -186,8 +184,8 @@ def _lists(texts: pa.Array) -> pa.ListArray:
     return pa.array(_parsed(texts, literals.parse_array), pa.list_(pa.string()))
 
 
-def _parsed(texts: pa.Array, parse: Callable[[str], _Parsed]) -> list[_Parsed | None]:
-    values: list[_Parsed | None] = []
+def _parsed[Parsed](texts: pa.Array, parse: Callable[[str], Parsed]) -> list[Parsed | None]:
+    values: list[Parsed | None] = []
     for text in texts.to_pylist():
         try:
             values.append(None if text is None else parse(text))

@@ -8,13 +8,12 @@ import struct
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
-from typing import IO, Final, Generic, TypeVar
+from typing import IO, Final
 
-_T = TypeVar("_T")
 _LENGTH: Final = struct.Struct("<Q")
 
 
-class Spool(Generic[_T]):
+class Spool[T]:
     """An append-only sequence of records that spills from memory to a temporary file.
 
     The file has no name, so only this process reads it, and a crash leaves nothing behind.
@@ -29,7 +28,7 @@ class Spool(Generic[_T]):
         self._tail = bytearray()
         self.size_bytes = 0
 
-    def append(self, record: _T) -> None:
+    def append(self, record: T) -> None:
         """Append a record. After an OSError the spool can only be closed."""
         data = pickle.dumps(record, pickle.HIGHEST_PROTOCOL)
         self._tail += _LENGTH.pack(len(data))
@@ -38,7 +37,7 @@ class Spool(Generic[_T]):
         if len(self._tail) > self._memory_bytes:
             self._spill()
 
-    def read(self, start: int = 0) -> Iterator[tuple[_T, int]]:
+    def read(self, start: int = 0) -> Iterator[tuple[T, int]]:
         """Yield the records from the byte offset `start` on, each with its size in bytes."""
         while start < self.size_bytes:
             (length,) = _LENGTH.unpack(self._bytes(start, _LENGTH.size))

@@ -81,7 +81,7 @@ def defined(function: Callable[..., float], *arguments: object) -> float:
         return math.nan
     try:
         result = float(function(*arguments))
-    except (ArithmeticError, ValueError):
+    except ArithmeticError, ValueError:
         return math.nan
     return result if math.isfinite(result) else math.nan
 

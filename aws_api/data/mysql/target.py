@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import pymysql
 from pymysql.constants import ER
@@ -24,7 +24,6 @@ from aws_api.data.results import wants_metadata, with_rows
 from aws_api.engines.interface import Login
 from aws_api.wire.errors import AwsError
 
-_T = TypeVar("_T")
 _PING_TIMEOUT_S: Final = 3.0
 _SELECT: Final = re.compile(r"[\s(]*select\b", re.IGNORECASE)
 _READS_COUNTS: Final = re.compile(r"(?i)\b(row_count|found_rows)\s*\(|[@.](warning|error)_count\b")
@@ -104,7 +103,9 @@ class MysqlSession:
         except UnicodeDecodeError:
             raise unsupported("of text that is not UTF-8") from None
         if wants_metadata(call):
-            answer["columnMetadata"] = list(map(columns.described, outcome.columns, types))
+            answer["columnMetadata"] = list(
+                map(columns.described, outcome.columns, types, strict=False)
+            )
         return answer
 
     async def execute_batch(self, call: Call) -> Response:
@@ -170,7 +171,7 @@ class MysqlSession:
                     await other.kill_query(self.process_id)
                 finally:
                     await other.close()
-        except (AwsError, TimeoutError):
+        except AwsError, TimeoutError:
             self._is_broken = True
 
     async def kill_query(self, process_id: int) -> None:
@@ -205,7 +206,7 @@ class MysqlSession:
             for each in call.sets
         ]
 
-    async def _statement(self, work: Callable[[], _T]) -> _T:
+    async def _statement[T](self, work: Callable[[], T]) -> T:
         if self.is_aborted:
             raise AwsError("DatabaseErrorException", _ROLLED_BACK)
         try:
@@ -216,7 +217,7 @@ class MysqlSession:
                 self.is_aborted |= not self._connection.has_transaction
             raise _database_error(error) from error
 
-    async def _in_thread(self, work: Callable[[], _T]) -> _T:
+    async def _in_thread[T](self, work: Callable[[], T]) -> T:
         try:
             return await asyncio.get_running_loop().run_in_executor(self._thread, work)
         except asyncio.CancelledError:

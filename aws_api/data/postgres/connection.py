@@ -183,7 +183,7 @@ class Connection:
         """Ping the server: after a failover it may be gone without having closed the socket."""
         try:
             await self.command(b"", within_s=_PING_TIMEOUT_S)
-        except (psycopg.Error, TimeoutError):
+        except psycopg.Error, TimeoutError:
             return False
         return True
 
@@ -202,7 +202,7 @@ class Connection:
             if self.is_in_transaction:
                 await self.command(b"ROLLBACK", within_s=_PING_TIMEOUT_S)
             await self.command(b"DISCARD ALL", within_s=_PING_TIMEOUT_S)
-        except (psycopg.Error, TimeoutError):
+        except psycopg.Error, TimeoutError:
             return False
         return True
 

@@ -44,7 +44,7 @@ async def every(context: RdsContext) -> Sequence[GlobalClusterState]:
     """
     try:
         return (await context.control.regions.listing()).clusters
-    except (Unreachable, UnknownOutcome):
+    except Unreachable, UnknownOutcome:
         listing = (await context.inventory()).listing
         if listing.linked_regions or any(x.state.HasField("membership") for x in listing.entries):
             raise

@@ -159,7 +159,7 @@ async def _first_replica(
     record = (await regions.create(record)).record
     try:
         return await _join(context, record, spec)
-    except (AwsError, BorealError):
+    except AwsError, BorealError:
         with suppress(BorealError):  # refused if the replica has joined after all
             await regions.detach(record.name, region)
             await regions.delete(record.name)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from boreal.archive.store.backend import Backend, StoredObject
 from boreal.archive.store.directory import Directory
@@ -18,8 +18,6 @@ REQUEST_S: Final = 20.0
 """The deadline of a small request, retries included."""
 _SLOWEST_BYTES_PER_S: Final = 256 * 1024
 _DELETE_BATCH: Final = 200
-
-_T = TypeVar("_T")
 
 
 class Store:
@@ -76,7 +74,7 @@ class Store:
             batch = names[at : at + _DELETE_BATCH]
             await self._bounded(self._backend.delete(batch), f"delete {batch[0]}")
 
-    async def _bounded(self, call: Awaitable[_T], what: str, size_bytes: int = 0) -> _T:
+    async def _bounded[T](self, call: Awaitable[T], what: str, size_bytes: int = 0) -> T:
         within_s = self._request_s + size_bytes / _SLOWEST_BYTES_PER_S
         try:
             async with asyncio.timeout(within_s):

@@ -207,7 +207,7 @@ def _client(location: Location, options: Mapping[str, str], *, given: bool) -> _
         if "endpoint" in config:
             config["base_url"] = config.pop("endpoint")
         return GCSStore(location.bucket, config=config, **common)
-    except (BaseError, ValueError, KeyError):
+    except BaseError, ValueError, KeyError:
         raise ArchiveDenied(
             f"the credentials for {location} are malformed or incomplete: "
             f"{REMEDIES[location.scheme]}"

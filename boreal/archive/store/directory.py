@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from boreal.archive.layout import BACKUPS, VOLUMES
 from boreal.archive.store.backend import StoredObject, check_size
@@ -36,8 +36,6 @@ _IN_USE: Final = "archive-in-use"
 _PAGE_ENTRIES: Final = 1000
 _FULL: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 _DENIED: Final = (errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOTDIR, errno.EEXIST)
-
-_T = TypeVar("_T")
 
 
 class Directory:
@@ -67,8 +65,8 @@ class Directory:
         """Delete the objects' files. One that does not exist is no error."""
         await self._run(lambda: self._unlink(names), f"delete {names[0]}")
 
-    async def _run(self, work: Callable[[], _T], what: str) -> _T:
-        def checked() -> _T:
+    async def _run[T](self, work: Callable[[], T], what: str) -> T:
+        def checked() -> T:
             self._check_mounted()
             return work()
 

@@ -193,5 +193,5 @@ def _is_intact(template: Path) -> bool:
     try:
         with zipfile.ZipFile(template) as archive:
             return archive.testzip() is None
-    except (OSError, EOFError, ValueError, RuntimeError, zipfile.BadZipFile, zlib.error):
+    except OSError, EOFError, ValueError, RuntimeError, zipfile.BadZipFile, zlib.error:
         return False

@@ -7,7 +7,6 @@ import gzip
 import io
 import lzma
 import re
-import sys
 import zipfile
 import zlib
 from collections.abc import Callable, Iterator
@@ -111,10 +110,7 @@ def _checked(path: Path, name: str, packed: IO[bytes], stack: ExitStack) -> Iter
 
 
 def _zstd(packed: IO[bytes]) -> IO[bytes]:
-    if sys.version_info >= (3, 14):
-        from compression import zstd
-    else:
-        from backports import zstd
+    from compression import zstd
 
     def chunks() -> Iterator[bytes]:
         options = {int(zstd.DecompressionParameter.window_log_max): _ZSTD_WINDOW_LOG}

@@ -82,7 +82,7 @@ class Address:
             return context
         try:
             context.load_verify_locations(cadata=self.authorities())
-        except (ssl.SSLError, TypeError):  # the latter for text that is not ASCII
+        except ssl.SSLError, TypeError:  # the latter for text that is not ASCII
             raise BadUsage(f"ssl-ca, {self.ssl_ca}, has a damaged certificate") from None
         return context
 

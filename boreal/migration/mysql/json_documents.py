@@ -115,7 +115,9 @@ class _Builder:
                 members = (f"{_string(x)},{self._value(value[x], positions[x])}" for x in value)
                 return f"JSON_OBJECT({','.join(members)})"
             case list():
-                elements = map(self._value, value, [f"e{next(self._elements)}" for _ in value])
+                elements = map(
+                    self._value, value, [f"e{next(self._elements)}" for _ in value], strict=False
+                )
                 return f"JSON_ARRAY({','.join(elements)})"
             case _Number():
                 return f"CAST(_utf8mb4'{value}' AS JSON)"

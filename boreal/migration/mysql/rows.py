@@ -99,7 +99,7 @@ def _batches(
     for plain, zone, *documents in rows:
         if plain is None or None in documents:
             raise _too_large(name)
-        values = map(json_documents.literal, documents, table, json_columns)
+        values = map(json_documents.literal, documents, table, json_columns, strict=False)
         row = b"(%b)" % b",".join(filter(None, (plain, *values)))
         if size_bytes + len(row) > _BATCH_BYTES:
             yield from batches.items()

@@ -133,7 +133,6 @@ def _end_of(pattern: re.Pattern[bytes], text: bytes, start: int) -> int:
 @lru_cache(maxsize=8)
 def _body(delimiter: bytes, backslash_escapes: bool) -> re.Pattern[bytes]:
     """A pattern that matches up to the delimiter, or up to an unclosed string or comment."""
-    # No group is possessive, which Python before 3.11.5 gets wrong.
     string = rb"Q[^Q\\]*+(?:\\.[^Q\\]*+)*Q" if backslash_escapes else rb"Q[^Q]*+Q"
     alternatives = (
         rb"""[^'"`/\\\#\-%s]++""" % re.escape(delimiter[:1]),

@@ -140,7 +140,7 @@ class Cutover:
             run(self._source, f"set local idle_in_transaction_session_timeout = '{_IDLE_TIMEOUT}'")
             try:
                 tables.lock_tables(self._source, ours, "share")
-            except (errors.LockNotAvailable, errors.DeadlockDetected):
+            except errors.LockNotAvailable, errors.DeadlockDetected:
                 raise _StillWritten("a transaction or a VACUUM holds a lock on a table") from None
             yield
 

@@ -66,7 +66,7 @@ class Server:
         """Parse a URL or `key=value` pairs. Raises BadUsage, whose message does not repeat them."""
         try:
             found = {key: str(value) for key, value in conninfo_to_dict(conninfo).items()}
-        except (psycopg.Error, UnicodeError):
+        except psycopg.Error, UnicodeError:
             found = {}
         host = found.get("host", "")
         # An unescaped @ or / moves a part of the password into these.

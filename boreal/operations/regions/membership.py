@@ -32,7 +32,7 @@ async def refresh(config: ClusterConfig, control: ControlClient) -> ClusterConfi
         entry = await control.catalog.get(config.name)
         foreign = entry.state.membership.foreign_password
         password = await control.regions.master_password(entry.spec.name) if foreign else ""
-    except (Unreachable, UnknownOutcome):
+    except Unreachable, UnknownOutcome:
         return cluster.load(config.data_dir)
     config = cluster.load(config.data_dir)
     secondary, salt = is_secondary(entry), salt_of(entry.spec)

@@ -5,7 +5,7 @@ import warnings
 
 from boreal.rpc.generated import warehouse_pb2 as boreal_dot_rpc_dot_generated_dot_warehouse__pb2
 
-GRPC_GENERATED_VERSION = '1.71.0'
+GRPC_GENERATED_VERSION = '1.75.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 

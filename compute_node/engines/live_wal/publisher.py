@@ -347,5 +347,5 @@ async def _first_of(
     try:
         async with asyncio.timeout(_FIRST_REPORT_S):
             return await anext(reports)
-    except (TimeoutError, StopAsyncIteration):
+    except TimeoutError, StopAsyncIteration:
         raise MalformedRequest("the follower sent no initial report") from None

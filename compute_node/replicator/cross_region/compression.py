@@ -2,16 +2,11 @@
 
 from __future__ import annotations
 
-import sys
+from compression import zstd
 from typing import Final
 
 from boreal.errors import CorruptData
 from boreal.rpc.generated.region_data_pb2 import Compressed
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 MAX_MESSAGE_BYTES: Final = 2 * 1024 * 1024
 _LEVEL: Final = 1

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import grpc
 from grpc import aio
@@ -49,7 +49,6 @@ _MAX_STREAMS: Final = 8
 """The most WAL streams of one secondary, whose former streams may still be closing."""
 
 _Call = aio.ServicerContext[Any, Any]
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -257,11 +256,11 @@ async def _each(acks: AsyncIterator[pb.WalAck], take: Callable[[pb.WalAck], None
         raise NotNow(f"it got no acknowledgement for {_ACK_SILENCE_S:g} s") from None
 
 
-async def _first_of(messages: AsyncIterator[_T]) -> _T:
+async def _first_of[T](messages: AsyncIterator[T]) -> T:
     try:
         async with asyncio.timeout(_FIRST_MESSAGE_S):
             return await anext(aiter(messages))
-    except (TimeoutError, StopAsyncIteration):
+    except TimeoutError, StopAsyncIteration:
         raise NotNow("the call had no first message") from None
 
 

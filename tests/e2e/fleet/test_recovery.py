@@ -60,7 +60,7 @@ def refusal(fleet):
             fleet.catalog(lambda catalog: catalog.listing())
         except RecoveryNeeded as error:
             return error.message
-        except (Unreachable, UnknownOutcome):
+        except Unreachable, UnknownOutcome:
             return None
 
     return until(cause, "the control plane to refuse its state")

@@ -171,7 +171,7 @@ def assert_equal(source, warehouse, table, columns):
     wanted, found = source.query(select), warehouse.sql(select)
     assert [row[0] for row in found] == [row[0] for row in wanted], table
     for source_row, row in zip(wanted, found, strict=True):
-        assert tuple(map(like, source_row, row)) == source_row, table
+        assert tuple(map(like, source_row, row, strict=False)) == source_row, table
     if found:
         (first,) = warehouse.sql(f"select * from {warehouse.schema}.{table} limit 1")
         assert len(first) == 1 + len(columns), f"{table} has columns that the source dropped"

@@ -47,7 +47,7 @@ async def control_process(
 async def answers(members: Members) -> bool:
     try:
         await members.status()
-    except (Unreachable, UnknownOutcome):
+    except Unreachable, UnknownOutcome:
         return False
     return True
 

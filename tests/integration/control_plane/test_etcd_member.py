@@ -12,7 +12,6 @@ import sys
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
@@ -26,10 +25,8 @@ from tests.support.waiting import TIMEOUT_S, until_async
 
 needs_etcd = needs("etcd")
 
-_Answer = TypeVar("_Answer")
 
-
-async def answered(call: Callable[[], _Answer]) -> _Answer:
+async def answered[Answer](call: Callable[[], Answer]) -> Answer:
     """An election may take several rounds, and so longer than one call waits."""
     while True:
         with suppress(Unreachable):

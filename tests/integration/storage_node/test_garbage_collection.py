@@ -249,7 +249,7 @@ async def test_damaged_log_is_given_up_for_its_pages_alone(tmp_path: Path, calm:
         for other in _pages(calm):
             try:
                 content = parts.materializer.page(view, other, state.lsn)
-            except (CorruptData, NotMaterializable):
+            except CorruptData, NotMaterializable:
                 continue
             assert content == state.page(other)
             right += 1

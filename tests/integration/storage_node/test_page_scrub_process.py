@@ -146,7 +146,7 @@ async def _flip_in_lmdb(node: _Node, peers: list[str], last: Lsn, chance: random
             await node.ready(last)
         try:
             found = await _scrub_and_repair(node, peers)
-        except (Unreachable, UnknownOutcome):  # it died, which the log process takes for damage
+        except Unreachable, UnknownOutcome:  # it died, which the log process takes for damage
             found = Findings(needs_rebuild=True)
         if not found.needs_rebuild:
             assert found.unrepaired == []

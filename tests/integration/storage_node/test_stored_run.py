@@ -149,7 +149,7 @@ def garbage() -> None:
         image_format.decode_into(run, range(len(keys)), keys, b"".join(records), lengths)
         assert not any(run.present)
         assert run.pages == bytes(len(run.pages))
-        assert not any(map(image_format.decode, keys, records))
+        assert not any(map(image_format.decode, keys, records, strict=False))
         image_format.encode(keys, [page(chance) for _ in keys])
 
 

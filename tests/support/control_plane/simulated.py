@@ -267,7 +267,7 @@ class SimulatedCluster:
         before = self.may_be_promoted
         try:
             self.surviving(ask)
-        except (BadUsage, NotNow):
+        except BadUsage, NotNow:
             self.may_be_promoted = before
 
     def finish_replica(self) -> None:

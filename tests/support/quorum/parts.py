@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from math import inf
-from typing import TypeVar
 
 from boreal.errors import BorealError
 from boreal.quorum import (
@@ -25,7 +24,6 @@ FIRST_EPOCH = Epoch(1)
 LOG_START = Lsn(0)
 MAX_APPEND_BYTES = 40
 
-T = TypeVar("T")
 
 Choose = Callable[[int], int]
 """`choose(n)` picks a number from 0 to n - 1."""
@@ -35,11 +33,11 @@ class Violation(AssertionError):
     """An invariant of the volume does not hold."""
 
 
-def pick(choose: Choose, options: Sequence[T]) -> T:
+def pick[T](choose: Choose, options: Sequence[T]) -> T:
     return options[choose(len(options))]
 
 
-def some(choose: Choose, options: Sequence[T], *, at_most: int) -> list[T]:
+def some[T](choose: Choose, options: Sequence[T], *, at_most: int) -> list[T]:
     rest = list(options)
     return [rest.pop(choose(len(rest))) for _ in range(choose(1 + min(at_most, len(rest))))]
 

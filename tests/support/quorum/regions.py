@@ -20,7 +20,7 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from itertools import count
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from boreal.quorum import SIX_WAY, Lineage, SegmentState, terms
 from boreal.quorum.terms import Term, next_term, term_of, term_start
@@ -28,7 +28,6 @@ from boreal.types import Epoch, NodeName
 from tests.support.quorum.parts import FIRST_EPOCH, NODES, Violation
 from tests.support.quorum.region_volume import Appender, Final, Log, Recovery, Volume
 
-_T = TypeVar("_T")
 _ALL = 1_000_000
 
 
@@ -124,7 +123,7 @@ class GlobalSimulation:
     def _chance(self, probability: float) -> bool:
         return not self._calm and self._rng.random() < probability
 
-    def _recent(self, items: Sequence[_T]) -> _T:
+    def _recent[T](self, items: Sequence[T]) -> T:
         """Mostly the last one."""
         return self._rng.choice(items[-4:]) if self._chance(0.25) else items[-1]
 

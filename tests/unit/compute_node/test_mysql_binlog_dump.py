@@ -187,7 +187,7 @@ def test_damaged_binlogs_raise_typed_errors():
         try:
             previous_gtids(damaged[: rng.randrange(len(damaged))])
             EventPackets().frame(b"".join(dump.write(0, damaged)))
-        except (CorruptData, BelowLogStart):
+        except CorruptData, BelowLogStart:
             refused += 1
     assert refused > 300
 

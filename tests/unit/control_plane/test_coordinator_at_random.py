@@ -105,7 +105,7 @@ class ControlPlaneLife(RuleBasedStateMachine):
         def ask() -> None:
             try:
                 self.cluster.coordinator.begin_failover(to)
-            except (BadUsage, NotNow):
+            except BadUsage, NotNow:
                 return
 
         self.cluster.surviving(ask)

@@ -12,9 +12,9 @@ import gzip
 import io
 import lzma
 import random
-import sys
 import tarfile
 import zipfile
+from compression import zstd
 
 import lz4.frame
 import pytest
@@ -25,11 +25,6 @@ from boreal.migration.files.compression import CHUNK_BYTES, decompressed
 from boreal.migration.files.dump_plan import DumpPlan
 from boreal.migration.files.recognize import Kind, recognize
 from boreal.migration.files.text import Text
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 DUMP = "--\n-- PostgreSQL database dump\n--\nSELECT 'Zoë, 東京';\n".encode()
 

@@ -73,7 +73,7 @@ class TableSnapshot:
     table; None if it was not.
     """
 
-    async def rows(self) -> AsyncGenerator[pa.RecordBatch, None]:
+    async def rows(self) -> AsyncGenerator[pa.RecordBatch]:
         """Yield the table's rows in batches.
 
         Raises TableFailed, and NotNow if the copy was aborted for a user's DDL.
@@ -116,7 +116,7 @@ class TableSnapshot:
                 else:
                     texts = [None if each is None else text(each) for each in raw]
                     arrays.append(pa.array(texts, pa.string()))
-            except (UnicodeDecodeError, pa.ArrowInvalid):
+            except UnicodeDecodeError, pa.ArrowInvalid:
                 raise TableFailed(
                     self.table.id,
                     f"a value of its column {self.table.columns[index].name} has bytes that stand "

@@ -78,7 +78,7 @@ class MysqlSource:
 
     async def events(
         self, after: Position, known: Sequence[Table]
-    ) -> AsyncGenerator[Sequence[Event], None]:
+    ) -> AsyncGenerator[Sequence[Event]]:
         """Yield the events after a position, from a binlog dump.
 
         A second session reads the catalog, and updates which binlog is retained.

@@ -84,7 +84,7 @@ class _Version:
         """
         try:
             return cls(**json.loads(text))
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             return None
 
     def __str__(self) -> str:

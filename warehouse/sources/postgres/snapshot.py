@@ -71,7 +71,7 @@ class PostgresSnapshot:
     is_finished: bool = False
     """Whether the transaction has ended, so that the connection can be used again."""
 
-    async def rows(self) -> AsyncGenerator[pa.RecordBatch, None]:
+    async def rows(self) -> AsyncGenerator[pa.RecordBatch]:
         """Yield the table's rows in batches. Raises NotNow or TableFailed.
 
         The rows are sure to be durable at the source only once the iteration has ended.

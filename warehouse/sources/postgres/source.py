@@ -87,7 +87,7 @@ class PostgresSource:
 
     async def events(
         self, after: Position, known: Sequence[Table]
-    ) -> AsyncGenerator[Sequence[Event], None]:
+    ) -> AsyncGenerator[Sequence[Event]]:
         """Yield the slot's events after a position.
 
         Only durable WAL is decoded, so no failover takes back a commit.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
-from typing import Generic, TypeVar
+from typing import TypeVar
 
 import google_crc32c
 
@@ -25,13 +25,13 @@ BatchScan = Callable[[bytes, int, Lsn, Lsn, int], ScanBatch]
 """A function that scans a batch of records in C. Its arguments are those of `stream.Scan`."""
 
 
-class RecordDecoder(Generic[_R]):
+class RecordDecoder[R]:
     """Decodes contiguous WAL, fed in chunks of any size, into records.
 
     Invariant: `position` is the end of the last record yielded, and initially the start.
     """
 
-    def __init__(self, start: Lsn, parse: Parse[_R]) -> None:
+    def __init__(self, start: Lsn, parse: Parse[R]) -> None:
         """Start at a record boundary, or at a WAL page, skipping the rest of an earlier record."""
         self._stream = RecordStream(start)
         self._parse = parse
@@ -43,7 +43,7 @@ class RecordDecoder(Generic[_R]):
         """The end of the last complete record."""
         return self._position
 
-    def feed(self, data: bytes) -> Iterator[_R]:
+    def feed(self, data: bytes) -> Iterator[R]:
         """Take the next bytes of WAL, and return an iterator over the records that they complete.
 
         The iterator raises, after the good records before it: CorruptWal (`lsn`) on a wrong CRC,
@@ -52,7 +52,7 @@ class RecordDecoder(Generic[_R]):
         """
         return self._decode(self._stream.feed(data))
 
-    def _decode(self, raw_records: Iterator[RawRecord]) -> Iterator[_R]:
+    def _decode(self, raw_records: Iterator[RawRecord]) -> Iterator[R]:
         if self._failure is not None:
             raise self._failure
         try:
@@ -72,7 +72,7 @@ class WalDecoder(RecordDecoder[WalRecord]):
         super().__init__(start, parse_record)
 
 
-class BatchDecoder(Generic[_R]):
+class BatchDecoder[R]:
     """A WAL decoder that passes the records which the C function `scan` handles to `on_batch`, in
     batches, and yields the others.
 
@@ -82,7 +82,7 @@ class BatchDecoder(Generic[_R]):
     def __init__(
         self,
         start: Lsn,
-        parse: Parse[_R],
+        parse: Parse[R],
         scan: BatchScan | None,
         on_batch: Callable[[ScanBatch], None],
     ) -> None:
@@ -95,7 +95,7 @@ class BatchDecoder(Generic[_R]):
         self._failure: CorruptWal | IngestStopped | None = None
         self.position = start
 
-    def feed(self, data: bytes) -> Iterator[_R]:
+    def feed(self, data: bytes) -> Iterator[R]:
         """Decode the next bytes of WAL. Iterating calls `on_batch` for scanned records and yields
         the others, in WAL order.
 

@@ -9,14 +9,11 @@ from __future__ import annotations
 import itertools
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from boreal.errors import NotNow
 from boreal.migration.postgres.server import Session, column, run, value
 from boreal.operations.reporter import Reporter
 from boreal.types import Lsn, parse_lsn, record_end_before
-
-_T = TypeVar("_T")
 
 _QUIET_S = 1.0
 _RETRY_S = 0.1
@@ -67,9 +64,9 @@ class Quiet:
             self.check()
 
 
-def when_quiet(
-    source: Session, wait_s: float, reporter: Reporter, prove: Callable[[Quiet], _T]
-) -> tuple[Quiet, _T]:
+def when_quiet[T](
+    source: Session, wait_s: float, reporter: Reporter, prove: Callable[[Quiet], T]
+) -> tuple[Quiet, T]:
     """Call `prove` repeatedly until the source has had no write during a call; return the watch for
     further writes, and that call's result.
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TypeVar
 
 from boreal.client.control import ControlClient, Place, connect, of_control_plane
 from boreal.errors import BadUsage, NotNow
@@ -14,8 +13,6 @@ from boreal.names import IMPORT_NEEDS_SOURCE
 from boreal.rpc.generated import compute_pb2
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, RestoreState
 from boreal.rpc.generated.replicator_pb2 import SourceAccess
-
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -113,8 +110,8 @@ def _grant(place: Place, access: SourceAccess) -> bool:
     return True
 
 
-def _call(place: Place, call: Callable[[ControlClient], Awaitable[_T]]) -> _T:
-    async def connected() -> _T:
+def _call[T](place: Place, call: Callable[[ControlClient], Awaitable[T]]) -> T:
+    async def connected() -> T:
         async with connect(place) as control:
             return await of_control_plane(call(control), place)
 

@@ -188,7 +188,7 @@ class BinlogDump:
             server, number, time_top = _GTID.unpack_from(body)
             at = _GTID.size + _TIME_BYTES * (time_top >> 7)
             length, width = body[at], _INTEGER_BYTES.get(body[at], 0)
-        except (struct.error, IndexError):
+        except struct.error, IndexError:
             raise self._corrupt(f"has a short GTID event at {self._start}") from None
         if width:
             length = int.from_bytes(body[at + 1 : at + 1 + width], "little")

@@ -39,7 +39,7 @@ class GtidSet:
                     (first, end), at = _INTERVAL.unpack_from(data, at), at + _INTERVAL.size
                     if not tag_bytes:
                         decoded.add(server, first, end)
-        except (struct.error, IndexError):
+        except struct.error, IndexError:
             raise CorruptData("a GTID set is cut short") from None
         return decoded
 

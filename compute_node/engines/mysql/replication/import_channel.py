@@ -180,7 +180,7 @@ class ImportChannel:
             await session.execute(insert, (uuid, sealed.hex(), source.authorities))
             await session.execute("SET sql_log_bin = ON")
             await self._resume(mysqld, session)
-        except (pymysql.Error, Failed):
+        except pymysql.Error, Failed:
             await self._remove(session)
             raise
 

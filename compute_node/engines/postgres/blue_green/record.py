@@ -127,7 +127,7 @@ async def _of_view(connection: Connection, name: str) -> str:
     """The fingerprint of one materialized view. BadUsage if another attempt would fail too."""
     try:
         return await _value(connection, fingerprints.fingerprint(fingerprints.versions_of(name)))
-    except (psycopg.OperationalError, psycopg.errors.UndefinedTable):
+    except psycopg.OperationalError, psycopg.errors.UndefinedTable:
         raise
     except psycopg.Error as error:
         raise BadUsage(

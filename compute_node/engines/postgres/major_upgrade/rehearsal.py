@@ -122,7 +122,7 @@ async def changed_sort_orders(old: Connection, new: Connection) -> list[str]:
             async with new.transaction(force_rollback=True):
                 await new.execute(creation.format(locale))
                 ((new_version,),) = await rows(new, actual)
-        except (psycopg.NotSupportedError, psycopg.DataError):
+        except psycopg.NotSupportedError, psycopg.DataError:
             new_version = "none"
         if new_version != version:
             reasons.append(

@@ -220,7 +220,9 @@ class StorageReads:
             # Check first: the truncation may be forgotten by the time the pages are used.
             left = [self.truncations.left(run) for run in runs]
             try:
-                return list(map(up_to, left, await self._at(runs, read_point, vital=vital)))
+                return list(
+                    map(up_to, left, await self._at(runs, read_point, vital=vital), strict=False)
+                )
             except StaleEpoch as error:
                 if self._on_fenced is not None:
                     self._on_fenced(error)

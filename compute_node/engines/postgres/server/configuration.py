@@ -163,7 +163,7 @@ def needed(pgdata: Path) -> dict[str, int]:
     """
     try:
         return control_file.needed((pgdata / control_file.PATH).read_bytes())
-    except (FileNotFoundError, CorruptData):  # missing, or torn by a kill
+    except FileNotFoundError, CorruptData:  # missing, or torn by a kill
         return {}
 
 

@@ -165,5 +165,5 @@ def injected(pgdata: Path) -> Fault | None:
         return ReplicaFailure(
             replica=request["replica"], share=request["share"], seconds=request["seconds"]
         )
-    except (OSError, ValueError, LookupError, TypeError):  # missing, or not completely written yet
+    except OSError, ValueError, LookupError, TypeError:  # missing, or not completely written yet
         return None

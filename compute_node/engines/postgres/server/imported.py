@@ -10,14 +10,11 @@ from __future__ import annotations
 import re
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TypeVar
 
 import psycopg
 
 from boreal.errors import EngineError
 from compute_node.config import ADMIN
-
-_T = TypeVar("_T")
 
 _FILE = "boreal_imported"
 _NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,62}")
@@ -50,7 +47,7 @@ def superuser(pgdata: Path) -> str | None:
     return name if is_usable_name(name) else ADMIN
 
 
-async def as_admin(pgdata: Path, log_in: Callable[[str], Awaitable[_T]]) -> _T:
+async def as_admin[T](pgdata: Path, log_in: Callable[[str], Awaitable[T]]) -> T:
     """Call `log_in` with the admin role's name, and if that fails in an unconverted import, with
     the name of the source's bootstrap superuser.
 
@@ -59,7 +56,7 @@ async def as_admin(pgdata: Path, log_in: Callable[[str], Awaitable[_T]]) -> _T:
     name = superuser(pgdata)
     try:
         return await log_in(ADMIN)
-    except (psycopg.OperationalError, EngineError):
+    except psycopg.OperationalError, EngineError:
         if name is None:
             raise
     return await log_in(name)

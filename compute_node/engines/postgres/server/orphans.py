@@ -29,7 +29,7 @@ def _remove_shared_memory(pgdata: Path) -> None:
     """
     try:
         postmaster = (pgdata / "postmaster.pid").read_text(errors="replace").split(maxsplit=1)[0]
-    except (FileNotFoundError, IndexError):
+    except FileNotFoundError, IndexError:
         return
     for line in Path("/proc/sysvipc/shm").read_text().splitlines()[1:]:
         words = line.split()

@@ -124,7 +124,7 @@ class Simulation:
     def step(self):
         try:
             next(self.random.choice(self.tasks))
-        except (PositionLost, DiskFull):
+        except PositionLost, DiskFull:
             self.restart()
 
     def disturb(self):
