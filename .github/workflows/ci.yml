@@ -68,7 +68,10 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version-file: .python-version
-      - name: Install the programs that tests need # the runner has Docker, Compose, Chromium, Node and Java
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
+      - name: Install the programs that tests need # the runner has Docker, Compose, Chromium and Java
         run: |
           sudo apt-get update
           sudo apt-get install --yes --no-install-recommends etcd-server iptables locales patchelf prometheus \

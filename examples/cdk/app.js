@@ -27,7 +27,7 @@ const cluster = new rds.DatabaseCluster(stack, "Database", {
 function queryFunction(functionName) {
   return new lambda.Function(stack, functionName, {
     functionName,
-    runtime: lambda.Runtime.PYTHON_3_11,
+    runtime: lambda.Runtime.PYTHON_3_14,
     code: lambda.Code.fromAsset("function"),
     handler: "index.handler",
     timeout: cdk.Duration.minutes(1),

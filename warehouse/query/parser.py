@@ -43,6 +43,8 @@ class _Parser(RedshiftParser):
     }
     IS_PREDICATE_PRECEDENCE = PostgresParser.IS_PREDICATE_PRECEDENCE  # `a > 0 IS NULL`
     SUPPORTS_IMPLICIT_UNNEST = False  # it would misread `FROM sales.sales, sales.items`
+    # `FROM t WINDOW w AS (...)` gives `t` no alias.
+    TABLE_ALIAS_TOKENS = RedshiftParser.TABLE_ALIAS_TOKENS - {TokenType.WINDOW}
 
     UNARY_PARSERS: ClassVar[dict[TokenType, Any]] = {  # `~ 1 + 2` is `~ (1 + 2)`
         **RedshiftParser.UNARY_PARSERS,

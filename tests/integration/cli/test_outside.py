@@ -18,13 +18,13 @@ from boreal import __version__
 from boreal.client.control import RemoteCluster, connect
 from boreal.names import HOST
 from boreal.rpc.edge import make_server
-from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc
+from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.health import add_health
 from boreal.rpc.identity import Identity
 from boreal.security.certificates import issue
 from boreal_cli.main import main
 from boreal_cli.status import gather_by, to_json
-from tests.support.cli.kit import VOLUME, Control
+from tests.support.cli.kit import VOLUME, Control, add_control
 from tests.support.ports import free_ports
 
 
@@ -69,7 +69,7 @@ async def elsewhere() -> AsyncIterator[Elsewhere]:
     status.instances.append(instance("db-1", compute_pb2.READER))
     status.instances.append(instance("db-2", compute_pb2.WRITER))
     server = make_server()
-    control_pb2_grpc.add_ControlServicer_to_server(there.control, server)
+    add_control(there.control, server)
     add_health(server, lambda: there.ready)
     server.add_insecure_port(there.address)
     await server.start()
@@ -200,7 +200,7 @@ async def test_it_is_said_by_a_certificate(tmp_path: Path) -> None:
     there = Elsewhere(f"{HOST}:{free_ports(1)[0]}")
     there.control.status.writer = "db-2"
     server = make_server()
-    control_pb2_grpc.add_ControlServicer_to_server(there.control, server)
+    add_control(there.control, server)
     add_health(server)
     credentials = Identity.load(tmp_path / "control").server_credentials()
     server.add_secure_port(there.address, credentials)

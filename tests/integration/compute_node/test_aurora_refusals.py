@@ -92,7 +92,7 @@ def test_the_switch_refuses_it_with_auroras_sqlstate(strict, refusal):
         _run(strict[refusal.on_reader], refusal.example)
     assert raised.value.sqlstate == refusal.code
     assert str(raised.value).startswith(refusal.message.partition("%s")[0])
-    assert "--like-aurora" in raised.value.diag.message_hint
+    assert (refusal.unless or "--no-like-aurora") in raised.value.diag.message_hint
 
 
 @each_refusal
@@ -114,7 +114,7 @@ def test_only_its_own_parameter_ends_a_refusal(turned_on, refusal):
     if refusal.unless:
         _run(turned_on[refusal.on_reader], refusal.example)
     else:
-        with pytest.raises(psycopg.Error, match="--like-aurora"):
+        with pytest.raises(psycopg.Error, match="Aurora refuses this"):
             _run(turned_on[refusal.on_reader], refusal.example)
 
 
@@ -147,7 +147,7 @@ def test_what_aurora_accepts_passes(strict, statements):
     ],
 )
 def test_other_ways_to_the_same_thing_are_refused(strict, statements):
-    with pytest.raises(psycopg.Error, match="--like-aurora"):
+    with pytest.raises(psycopg.Error, match="Aurora refuses this"):
         _run(strict[False], statements)
 
 

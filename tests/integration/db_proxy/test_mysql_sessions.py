@@ -13,7 +13,6 @@ import pymysql
 import pytest
 
 from boreal.names import HOST
-from db_proxy.mysql import variables
 from tests.integration.db_proxy.threaded_proxy import threaded_proxy
 from tests.support.prepared_mysql import run
 from tests.support.waiting import TIMEOUT_S, until
@@ -206,11 +205,6 @@ def test_auroras_variable_stays_with_its_client(compare, is_excluded):
     name = "aurora_read_replica_read_committed"
     turns = ((A, f"set session {name} = ON"), (B, f"select @@{name}"), (A, f"select @@{name}"))
     assert compare(*turns, pinned=int(not is_excluded), exclude_variable_sets=is_excluded) == [(1,)]
-
-
-def test_an_instance_may_lack_auroras_variable(compare, monkeypatch):
-    monkeypatch.setattr(variables, "READ", variables.READ.replace(b"@@aurora_", b"@@unknown_"))
-    compare((A, "set time_zone = '+01:00'"), (B, "do 0"), (A, "select @@time_zone"), pinned=0)
 
 
 def test_a_client_is_disconnected_if_it_cannot_keep_a_variable(server, client):

@@ -17,6 +17,8 @@ from boreal.errors import BorealError
 from boreal.local.cluster import ClusterConfig
 from boreal.rpc.edge import make_server
 from boreal.rpc.generated import (
+    catalog_pb2,
+    catalog_pb2_grpc,
     common_pb2,
     compute_pb2,
     compute_pb2_grpc,
@@ -155,6 +157,17 @@ class Control(control_pb2_grpc.ControlServicer):
         raise NotImplementedError
 
 
+class _EmptyCatalog(catalog_pb2_grpc.CatalogServicer):
+    async def List(self, request, context):  # noqa: N802
+        return catalog_pb2.CatalogListing()
+
+
+def add_control(control: Control, server: aio.Server) -> None:
+    """Serve `control`, beside a catalog without entries."""
+    control_pb2_grpc.add_ControlServicer_to_server(control, server)
+    catalog_pb2_grpc.add_CatalogServicer_to_server(_EmptyCatalog(), server)
+
+
 @asynccontextmanager
 async def serving(config: ClusterConfig, *services: Agent | Control) -> AsyncIterator[None]:
     """Serve where the cluster's configuration has them."""
@@ -165,7 +178,7 @@ async def serving(config: ClusterConfig, *services: Agent | Control) -> AsyncIte
             compute_pb2_grpc.add_ComputeServicer_to_server(service, server)
             server.add_insecure_port(config.instance(service.status.instance).agent_address)
         else:
-            control_pb2_grpc.add_ControlServicer_to_server(service, server)
+            add_control(service, server)
             server.add_insecure_port(config.control_address)
         await server.start()
         servers.append(server)
