@@ -40,6 +40,7 @@
     │   │   └── ArchiveFull          it has no room
     │   ├── NotIndexedYet          the index did not reach the LSN in time
     │   ├── ProcessFailed          a process we started ended or never became ready
+    │   │   └── RestartNeeded      a server must start again with other settings
     │   ├── EngineError            PostgreSQL refused a command; `sqlstate` says why
     │   └── Internal               a bug: an invariant does not hold
     └── UnknownOutcome           no answer came: it may or may not have happened
@@ -307,6 +308,12 @@ class NotIndexedYet(Failed):
 
 class ProcessFailed(Failed):
     """A process Boreal started is gone or not ready."""
+
+
+class RestartNeeded(ProcessFailed):
+    """A server must start again with other settings, which is no failure of its instance."""
+
+    retryable = True
 
 
 class EngineError(Failed):

@@ -5,9 +5,12 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
+import psycopg
+
 from boreal.client.control import connect, if_reachable
 from boreal.engines.postgres.wal_positions import FLUSH_LSN, REPLAY_LSN
 from boreal.rpc.generated import compute_pb2, control_pb2
+from compute_node.config import ADMIN
 from tests.e2e.local import LocalCluster
 from tests.support.waiting import until
 
@@ -44,6 +47,18 @@ def await_replay(cluster: LocalCluster, *names: str) -> None:
     question = f"select not pg_is_in_recovery() or {REPLAY_LSN} >= '{lsn}'"
     for name in names or cluster.reader_names():
         await_answer(cluster, question, [(True,)], cluster.dsn_of(name))
+
+
+def await_feedback(cluster: LocalCluster, *, holds: bool) -> None:
+    """Wait until the readers' snapshots hold back the writer's vacuum, or no longer do."""
+
+    def is_held():
+        address = cluster.admin_address(cluster.writer_name())  # users do not see Boreal's slot
+        with psycopg.connect(**address, user=ADMIN, dbname="postgres") as session:
+            query = "select bool_or(xmin is not null) from pg_replication_slots"
+            return session.execute(query).fetchone()[0]
+
+    until(lambda: is_held() is holds, f"the slot to have {'an' if holds else 'no'} xmin")
 
 
 def await_answer(

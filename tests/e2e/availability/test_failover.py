@@ -20,7 +20,7 @@ from lab.faults.signals import inject
 from lab.faults_spec import FaultKind
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.local import LocalCluster
-from tests.e2e.roles import ask_control, await_answer, await_replay, settled
+from tests.e2e.roles import ask_control, await_feedback, await_replay, settled
 from tests.support.incidents import expect
 from tests.support.waiting import TIMEOUT_S, until
 
@@ -82,12 +82,11 @@ def test_a_snapshot_on_another_reader_survives_the_new_writers_vacuum(
     )
     await_replay(cluster)
     count = "select count(*) from report"
-    held = "select xmin is not null from pg_replication_slots"
     agent = psutil.Process(cluster.pid(reporting))
     with cluster.connect(cluster.dsn_of(reporting)) as session:
         session.execute("begin isolation level repeatable read")
         assert session.execute(count).fetchone() == (1000,)
-        await_answer(cluster, held, [(True,)], cluster.dsn)
+        await_feedback(cluster, holds=True)
         agent.suspend()
         try:
             if how == "kill":
@@ -104,7 +103,7 @@ def test_a_snapshot_on_another_reader_survives_the_new_writers_vacuum(
         cluster.query("vacuum report")
         await_replay(cluster, reporting)
         assert session.execute(count).fetchone() == (1000,)
-    await_answer(cluster, held, [(False,)], cluster.dsn)
+    await_feedback(cluster, holds=False)
 
 
 # --- unplanned ------------------------------------------------------------------------------------

@@ -20,7 +20,7 @@ import pytest
 
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.local import LocalCluster
-from tests.e2e.roles import await_answer, await_new_life, await_replay, settled
+from tests.e2e.roles import await_answer, await_feedback, await_new_life, await_replay, settled
 from tests.support.waiting import TIMEOUT_S, until
 
 READERS = 2
@@ -128,14 +128,13 @@ def test_what_a_query_on_a_reader_sees_is_not_vacuumed(cluster: LocalCluster) ->
     cluster.query("create table watched (n int) with (autovacuum_enabled = off)")
     cluster.query("insert into watched select generate_series(1, 1000)")
     await_replay(cluster)
-    unused = "select bool_and(xmin is null) from pg_replication_slots"
-    await_answer(cluster, unused, [(True,)], cluster.dsn)
+    await_feedback(cluster, holds=False)
     (name, *_) = cluster.reader_names()
     count = "select count(*) from watched"
     with cluster.connect(cluster.dsn_of(name)) as session:
         session.execute("begin transaction isolation level repeatable read")
         assert session.execute(count.encode()).fetchone() == (1000,)
-        await_answer(cluster, unused, [(False,)], cluster.dsn)
+        await_feedback(cluster, holds=True)
         with cluster.connect() as writer:
             writer.execute("delete from watched")
             writer.execute("vacuum watched")
@@ -173,8 +172,7 @@ def test_a_schema_change_cancels_what_is_in_its_way_and_vacuum_nothing(
         running = [pool.submit(outcome, table) for table in ("changed", "cleaned")]
         both = "select count(*) from pg_stat_activity where wait_event = 'advisory'"
         await_answer(cluster, both, [(2,)], dsn)
-        held = "select bool_or(xmin is not null) from pg_replication_slots"
-        await_answer(cluster, held, [(True,)], cluster.dsn)
+        await_feedback(cluster, holds=True)
         cluster.query("delete from cleaned where n < 900")
         cluster.query("vacuum cleaned")
         cluster.query("alter table changed add column m int")

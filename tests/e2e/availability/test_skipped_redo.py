@@ -415,7 +415,8 @@ def cached_bytes(cluster, instance):
 
 def test_reads_with_small_caches_across_promotions(cluster):
     """The experiment `cold-readers`, with phases that last until enough has happened."""
-    for (database,) in cluster.query("select datname from pg_database where oid >= 16384"):
+    created = "select datname from pg_database where oid >= 16384 and datname <> 'rdsadmin'"
+    for (database,) in cluster.query(created):
         cluster.query(f"drop database {database}")  # `verify` has compared them
     cluster.up(f"--cache-size={CACHE_BYTES >> 20}MB", "--setting=shared_buffers=2MB")
     for name in (*cluster.reader_names(), cluster.writer_name()):

@@ -154,16 +154,18 @@ def test_a_restore_outlasts_a_node_the_replicator_and_the_control_plane(fleet, r
 
 
 def test_a_restore_has_the_mode_of_its_backup_whatever_the_client_asks(fleet, source, names):
-    original, by_old_client, refused = names(), names(), names()
-    fleet.boreal("create", original, "--like-aurora", "--retention=1")
+    original, strict, lenient, refused = names(), names(), names(), names()
+    fleet.boreal("create", original, "--no-like-aurora", "--retention=1")
     await_restorable(fleet, name=original)
-    spec = restore_spec(Backup(spec=cluster_of(fleet, original).entry().spec), by_old_client)
-    spec.like_aurora = False
-    fleet.catalog(lambda catalog: catalog.create(spec))
-    until(lambda: state_of(fleet, by_old_client).volume_id, "the restore")
-    assert fleet.catalog(lambda catalog: catalog.get(by_old_client)).spec.like_aurora
+    opted_out = Backup(spec=cluster_of(fleet, original).entry().spec)
+    specs = {True: restore_spec(source, strict), False: restore_spec(opted_out, lenient)}
+    for mode, spec in specs.items():
+        spec.ClearField("like_aurora")
+        fleet.catalog(lambda catalog, spec=spec: catalog.create(spec))
+        until(lambda spec=spec: state_of(fleet, spec.name).volume_id, "the restore")
+        assert fleet.catalog(lambda x, spec=spec: x.get(spec.name)).spec.like_aurora == mode
 
-    spec = restore_spec(source, refused)
+    spec = restore_spec(opted_out, refused)
     spec.like_aurora = True
     fleet.catalog(lambda catalog: catalog.create(spec))
     until(lambda: state_of(fleet, refused).restore.failed, "the restore to fail")

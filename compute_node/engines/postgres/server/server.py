@@ -17,7 +17,7 @@ import psycopg
 from boreal.concurrency.waiting import until_beat_s
 from boreal.engines.postgres import aws_extensions, defaults
 from boreal.engines.postgres.binaries import PostgresBinaries
-from boreal.errors import ProcessFailed
+from boreal.errors import ProcessFailed, RestartNeeded
 from boreal.observability import logs
 from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
 from boreal.system.socket_paths import ShortPaths
@@ -241,7 +241,7 @@ class Postgres:
             (self.pid, connection.info.backend_pid), cast("list[int]", row[1]) if row else ()
         )
         if row and row[0]:
-            raise ProcessFailed(
+            raise RestartNeeded(
                 "PostgreSQL has paused WAL replay because a setting is lower than on the writer. "
                 "The instance restarts with the current settings"
             )
