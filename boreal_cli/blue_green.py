@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Any
@@ -19,11 +19,13 @@ from boreal.client.capacity import set_range
 from boreal.client.catalog import CatalogClient
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.engines import lookup
+from boreal.engines.required_parameters import for_blue_green
 from boreal.errors import Failed, UnknownOutcome
 from boreal.model.capacity import CapacityRange
 from boreal.operations.interrupt import on_interrupt
 from boreal.operations.printable import printable
 from boreal.operations.reporter import Reporter
+from boreal.operations.required_parameters import provide
 from boreal.rpc.generated.catalog_pb2 import BlueGreen, BlueGreenChange, CatalogEntry, ClusterSpec
 from boreal_cli.status_view import size
 from boreal_cli.table import Column, Line, table
@@ -60,10 +62,12 @@ async def find(place: Place) -> list[CatalogEntry]:
     return [each for each in listing.entries if each.spec.HasField("blue_green")]
 
 
-async def create(place: Place, green: Green, reporter: Reporter) -> CatalogEntry:
+async def create(
+    place: Place, green: Green, agrees: Callable[[str], bool], reporter: Reporter
+) -> CatalogEntry:
     """Create a blue/green deployment, wait until it replicates, and return blue's catalog entry.
 
-    Raises BadUsage or Failed.
+    `agrees` asks the user whether blue may restart. Raises BadUsage or Failed.
     """
     to = builds.source_of(green.to)
     await builds.fetch(place, to, allow_major=True)
@@ -76,6 +80,7 @@ async def create(place: Place, green: Green, reporter: Reporter) -> CatalogEntry
                 spec.instances.add(tier=each.tier)
             set_range(spec, green.capacity)
         settings = lookup(blue.engine).settings.parse(green.settings)
+        await provide(place, for_blue_green, agrees, reporter)
         asked = BlueGreenChange.Create(green=spec, to=to, settings=settings)
         change = BlueGreenChange(name=place.name, create=asked)
         entry = await _follow(control.catalog, change, PROVISIONING, reporter)

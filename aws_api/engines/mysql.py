@@ -23,6 +23,7 @@ from aws_api.engines.interface import (
 )
 from aws_api.engines.no_effect import RDS_NAMES, setting_name
 from aws_api.wire.errors import AwsError
+from boreal.client.mysql_connection import MysqlConnection
 from boreal.engines import MYSQL
 from boreal.engines.mysql import settings
 from boreal.engines.mysql.defaults import defaults_of
@@ -88,7 +89,7 @@ def _apply(login: Login, user: MasterUser) -> None:
 
     It uses PyMySQL, because aiomysql goes on without TLS if a server offers none.
     """
-    connection = pymysql.connect(
+    connection = MysqlConnection(
         host=login.host,
         port=login.port,
         user=login.user,

@@ -7,6 +7,7 @@ from typing import Final
 
 from aws_api import names
 from aws_api.rds import filters, options, parameter_groups
+from aws_api.rds.attributes import fields_of
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.integration_status import CREATING, Observed, join, observe, report
 from aws_api.rds.inventory import Inventory
@@ -57,7 +58,10 @@ async def _require_parameters(context: RdsContext, cluster: Cluster) -> None:
     """Raise AwsError if a cluster that is like Aurora lacks a parameter that Aurora needs."""
     if not cluster.spec.like_aurora:
         return
-    required = required_parameters.FOR_INTEGRATION[cluster.engine.catalog_name]
+    engine = cluster.engine.catalog_name
+    required = required_parameters.FOR_INTEGRATION[engine]
+    if not fields_of(cluster.spec).resource_id:  # `boreal` has created it, without a group
+        required = required_parameters.for_integration(engine, {})
     settings = await context.control.of(cluster.spec.name).change_settings({}, ())
     # Only the group has the parameters that do not reach the server.
     values = {each.name: each.value for each in settings}

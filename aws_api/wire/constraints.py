@@ -25,6 +25,7 @@ _JAVA_CLASSES = {
     r"\p{Print}": "[ -~]",
     r"\p{L}": r"\w",
     r"\p{N}": r"\d",
+    r"\p{C}": r"\x00-\x1f\x7f-\x9f",
     r"\p{Z}": " \u00a0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000",
 }
 """Python's equivalents of the Java character classes that the models use and `re` lacks."""

@@ -8,6 +8,12 @@ from typing import Final
 from boreal.engines import MYSQL, POSTGRES
 from boreal.engines.mysql import binlog
 
+_ONLY_IN_GROUPS: Final = {
+    "aurora_enhanced_binlog": "1",
+    "binlog_backup": "0",
+    "binlog_replication_globaldb": "0",
+}
+"""The required parameters that are no settings of the server, so only a group has them."""
 FOR_INTEGRATION: Final = {
     POSTGRES: {
         "rds.logical_replication": "1",
@@ -16,10 +22,8 @@ FOR_INTEGRATION: Final = {
         "aurora.logical_replication_globaldb": "0",
     },
     MYSQL: {
-        "aurora_enhanced_binlog": "1",
-        "binlog_backup": "0",
+        **_ONLY_IN_GROUPS,
         "binlog_format": "ROW",
-        "binlog_replication_globaldb": "0",
         "binlog_row_metadata": "FULL",
     },
 }
@@ -41,8 +45,8 @@ def for_blue_green(engine: str, values: Mapping[str, str]) -> dict[str, str]:
 
 
 def for_integration(engine: str, _values: Mapping[str, str]) -> dict[str, str]:
-    """The parameters that the source of an integration needs, whatever its present values."""
-    return FOR_INTEGRATION[engine]
+    """The server's settings that an integration's source needs, whatever its present values."""
+    return {x: y for x, y in FOR_INTEGRATION[engine].items() if x not in _ONLY_IN_GROUPS}
 
 
 def lacking(required: Mapping[str, str], values: Mapping[str, str]) -> dict[str, str]:

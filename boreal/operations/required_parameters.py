@@ -25,8 +25,8 @@ async def provide(
     reporter: Reporter,
     identifier: str = "",
 ) -> None:
-    """Set the parameters that a cluster lacks, and restart its instances if it must and the user
-    `agrees`. Raises BadUsage if they are not restarted.
+    """Set the parameters that a cluster lacks and restart its instances, if the user `agrees`.
+    Raises BadUsage if they are not restarted.
 
     The cluster is that of `place`, or the one in its fleet with this DBClusterIdentifier. Nothing
     is done if it does not exist or is not like Aurora.
@@ -37,34 +37,40 @@ async def provide(
             found = identifier_of(spec) if identifier else spec.name
             if spec.like_aurora and found == (identifier.lower() or place.name or FIRST):
                 async with control.catalog.hold(spec.name):
-                    if pending := await _set(control, spec, required, reporter):
-                        reason = f"{identifier_of(spec)} must restart for {pending}"
-                        _check_restart(spec, reason, agrees)
-                        await _restart(control.catalog, spec, reporter)
+                    await _provide(control, spec, required, agrees, reporter)
 
 
-async def _set(
-    control: ControlClient, spec: ClusterSpec, required: Required, reporter: Reporter
-) -> str:
-    """Set the parameters that the cluster lacks, and list those that await a restart."""
-    settings = await control.of(spec.name).change_settings({}, ())
+async def _provide(
+    control: ControlClient,
+    spec: ClusterSpec,
+    required: Required,
+    agrees: Callable[[str], bool],
+    reporter: Reporter,
+) -> None:
+    change_settings = control.of(spec.name).change_settings
+    settings = await change_settings({}, ())
     values = {each.name: each.value for each in settings}
     needed = required(spec.engine, values)
-    if missing := lacking(needed, values):
-        settings = await control.of(spec.name).change_settings(missing, ())
+    missing = lacking(needed, values)
+    pending = [x.name for x in settings if x.name in needed and x.awaiting_restart]
+    if not (missing or pending):
+        return
+    reason = f"{identifier_of(spec)} must restart for {', '.join(sorted({*missing, *pending}))}"
+    external = [each.name for each in spec.instances if each.external]
+    if not (external or agrees(f"{reason}, which ends its sessions. Go on?")):
+        raise BadUsage(f"{reason}. Nothing was changed; answer y, or say --yes in a script")
+    if missing:
+        settings = await change_settings(missing, ())
         listed = ", ".join(f"{name}={value}" for name, value in missing.items())
         reporter.notice(f"{identifier_of(spec)} now has what Aurora requires: {listed}")
-    return ", ".join(x.name for x in settings if x.name in needed and x.awaiting_restart)
-
-
-def _check_restart(spec: ClusterSpec, reason: str, agrees: Callable[[str], bool]) -> None:
-    if external := [each.name for each in spec.instances if each.external]:
+    if not any(each.name in needed and each.awaiting_restart for each in settings):
+        return
+    if external:
         raise BadUsage(
             f"{reason}. Restart {', '.join(external)}, which Boreal has not started, and repeat "
             "this command"
         )
-    if not agrees(f"{reason}, which ends its sessions. Go on?"):
-        raise BadUsage(f"{reason}; answer y, or say --yes in a script")
+    await _restart(control.catalog, spec, reporter)
 
 
 async def _restart(catalog: CatalogClient, spec: ClusterSpec, reporter: Reporter) -> None:

@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 import psycopg
 import pymysql
 
+from boreal.client.mysql_connection import MysqlConnection
 from boreal.engines import MYSQL
 from boreal.engines.write_counters import read_write_counters
 from boreal.local.cluster import ClusterConfig
@@ -63,7 +64,7 @@ def _of_postgres(engine: str, dsn: str) -> tuple[int, int]:
 def _of_mysql(engine: str, dsn: str) -> tuple[int, int]:
     url = urlsplit(dsn)
     with (
-        pymysql.connect(
+        MysqlConnection(
             host=url.hostname,
             port=url.port or 0,
             user=url.username,

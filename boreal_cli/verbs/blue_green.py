@@ -126,16 +126,15 @@ def create(
     """
     import asyncio
 
-    from boreal.engines.required_parameters import for_blue_green
-    from boreal.operations.required_parameters import provide
     from boreal_cli import blue_green as deployments
     from boreal_cli.summary import Terminal
 
     place, terminal = place_of(data_dir), Terminal(err=as_json)
-    asyncio.run(provide(place, for_blue_green, lambda text: yes or agrees(text), terminal))
     options = deployments.Green(name=green, to=to, settings=settings, capacity=capacity)
     with deployments.explaining_interrupts():
-        entry = asyncio.run(deployments.create(place, options, terminal))
+        entry = asyncio.run(
+            deployments.create(place, options, lambda x: yes or agrees(x), terminal)
+        )
     name = entry.spec.blue_green.green.name
     text = f"{name} follows {entry.spec.name}. `boreal blue-green switchover` lets it take over"
     _report(entry, text, as_json=as_json)

@@ -118,11 +118,14 @@ def create(
         target=target or "",
         allow_unencrypted=allow_unencrypted,
     )
-    with connected(place) as session:
+
+    def prepare() -> None:
         asyncio.run(
             provide(place, for_integration, lambda x: yes or agrees(x), Terminal(), request.cluster)
         )
-        integrations.create(session, request, wait=not no_wait)
+
+    with connected(place) as session:
+        integrations.create(session, request, prepare, wait=not no_wait)
 
 
 @integration.command()

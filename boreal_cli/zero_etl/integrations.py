@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -46,17 +46,23 @@ class Request:
     allow_unencrypted: bool
 
 
-def create(session: Session, request: Request, *, wait: bool) -> None:
-    """Create an integration, follow its first copy, and print how to query it."""
+def create(session: Session, request: Request, prepare: Callable[[], None], *, wait: bool) -> None:
+    """Create an integration, follow its first copy, and print how to query it.
+
+    `prepare` may restart the source, so it is called only once the target is there.
+    """
     terminal = Terminal()
     answer = session.aws.call("rds", "describe_db_clusters", DBClusterIdentifier=request.cluster)
     (source,) = answer["DBClusters"]
     suffix = "-iceberg" if is_iceberg_url(request.target) else ""
+    target = _target(session, request.target or DEFAULT_WORKGROUP)
+    data_filter = request.data_filter or _filter_of(request.databases, source["Engine"])
+    prepare()
     created = session.integrations.create(
         request.name or source["DBClusterIdentifier"] + suffix,
         source_arn=source["DBClusterArn"],
-        target=_target(session, request.target or DEFAULT_WORKGROUP),
-        data_filter=request.data_filter or _filter_of(request.databases, source["Engine"]),
+        target=target,
+        data_filter=data_filter,
         allow_unencrypted=request.allow_unencrypted,
     )
     created_s = terminal.elapsed_s

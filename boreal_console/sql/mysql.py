@@ -9,6 +9,7 @@ from pymysql.constants import CLIENT, CR, ER, SERVER_STATUS
 from pymysql.converters import encoders
 from pymysql.cursors import SSCursor
 
+from boreal.client.mysql_connection import MysqlConnection
 from boreal.errors import Failed, UnknownOutcome
 from boreal_console.formatting import counted
 from boreal_console.sql.execution import (
@@ -69,7 +70,7 @@ class MysqlSession:
 
     def _connect(self) -> _Connection:
         login = self._login
-        return pymysql.connect(
+        return MysqlConnection(
             host=login.host,
             port=login.port,
             user=login.user,

@@ -12,6 +12,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 import pymysql
 from pymysql.constants import CLIENT, CR, ER
 
+from boreal.client.mysql_connection import MysqlConnection
 from boreal.engines import MYSQL
 from boreal.engines.mysql.tool_comment import TOOL_COMMENT
 from lab.sessions.session import CONNECT_TIMEOUT_S, Session, SqlError
@@ -40,7 +41,7 @@ def _tls_context() -> ssl.SSLContext:
     return context
 
 
-class _Connection(pymysql.Connection):
+class _Connection(MysqlConnection):
     def wait_at_most(self, seconds: float) -> None:
         """Set the timeout of each following read and write."""
         self._read_timeout = self._write_timeout = min(max(seconds, _MIN_WAIT_S), _MAX_WAIT_S)

@@ -13,6 +13,7 @@ import pymysql
 from botocore.exceptions import ClientError
 from pymysql.constants import CLIENT
 
+from boreal.client.mysql_connection import MysqlConnection
 from boreal.engines import MYSQL
 from tests.differential.scripts import DATABASE, OWNER, PASSWORD, named_script
 from tests.support.sql import MYSQL_CONNECTION_ERRORS
@@ -157,7 +158,7 @@ def _unverified_tls():
 class _MysqlSession(_Session):
     def __init__(self, server, user, database, password):
         try:
-            self._connection = pymysql.connect(
+            self._connection = MysqlConnection(
                 host=server.host,
                 port=server.port,
                 user=user,

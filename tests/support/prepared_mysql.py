@@ -11,8 +11,7 @@ from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
-import pymysql
-
+from boreal.client.mysql_connection import MysqlConnection
 from boreal.model import name_case
 from boreal.security import certificates
 from boreal.system.socket_paths import ShortPaths
@@ -72,14 +71,14 @@ class PreparedMysql:
     def connect(self, user=MASTER, password=PASSWORD, **options):
         """A session over TCP, in autocommit mode."""
         address = {"host": self.config.host, "port": self.config.postgres_port}
-        return pymysql.connect(
+        return MysqlConnection(
             user=user, password=password.encode(), autocommit=True, **address, **options
         )
 
     def admin(self):
         socket = str(configuration.sql_socket(self.config))
         # Otherwise PyMySQL loads the system's certificates for each connection.
-        return pymysql.connect(unix_socket=socket, user=ADMIN, autocommit=True, ssl_disabled=True)
+        return MysqlConnection(unix_socket=socket, user=ADMIN, autocommit=True, ssl_disabled=True)
 
     def client(self, tool, *arguments, user=MASTER, password=PASSWORD, script=None):
         """Run `mysql` or `mysqldump`."""

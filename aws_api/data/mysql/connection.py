@@ -11,12 +11,12 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-import pymysql
 from pymysql.constants import CLIENT, SERVER_STATUS
 
 from aws_api.data.mysql.columns import Column
 from aws_api.data.results import Row
 from aws_api.engines.interface import Login
+from boreal.client.mysql_connection import MysqlConnection
 
 _COM_RESET_CONNECTION: Final = 0x1F
 _CONNECT_S: Final = 5
@@ -37,7 +37,7 @@ class Result:
     insert_id: int = 0
 
 
-class Connection(pymysql.connections.Connection):
+class Connection(MysqlConnection):
     """A blocking MySQL connection for the Data API.
 
     Its methods raise pymysql.Error. Only `abort` may be called from another thread.
@@ -46,7 +46,6 @@ class Connection(pymysql.connections.Connection):
     _result: Any
     _execute_command: Any
     _read_ok_packet: Any
-    _force_close: Any
     server_status: int
     server_thread_id: tuple[int]
 

@@ -11,6 +11,7 @@ import pymysql
 from pymysql.constants import SERVER_STATUS
 from pymysql.cursors import DictCursor, SSCursor
 
+from boreal.client.mysql_connection import MysqlConnection
 from boreal.errors import Failed
 from boreal.migration.mysql.script import MAX_STATEMENT_BYTES
 from boreal.migration.source import Target
@@ -54,7 +55,7 @@ class Session:
         """Connect. `server` is the server's name in messages, and `options` are PyMySQL's."""
         self._server = server
         with self._translated():
-            self._connection = pymysql.connect(
+            self._connection = MysqlConnection(
                 autocommit=True,
                 connect_timeout=_CONNECT_TIMEOUT_S,
                 max_allowed_packet=MAX_STATEMENT_BYTES,
@@ -139,7 +140,7 @@ class Session:
     def run(self, sql: bytes) -> tuple[int, int]:
         """Run SQL in the session's character set; count the changed rows and the warnings."""
         with self._translated(), self._connection.cursor() as cursor:
-            return cursor.execute(sql), cursor.warning_count
+            return cursor.execute(sql), cursor.warning_count  # type: ignore[call-overload]
 
     @property
     def backslash_escapes(self) -> bool:

@@ -216,7 +216,7 @@ def test_a_custom_endpoint_leads_to_its_members(rds, app, dsn, ask):
         until(lambda: not ask("select 1", host=host), "the endpoints to learn of the deletion")
 
 
-def test_the_data_api_infers_types_unless_like_aurora(account, app, ask):
+def test_the_data_api_must_be_enabled_and_takes_strings_as_text(account, rds, app, ask):
     ask("create table orders (id int, total numeric, created_at timestamptz default now())")
     ask("insert into orders values (1, 12.50), (2, 7)")
     data = account.client("rds-data")
@@ -226,6 +226,12 @@ def test_the_data_api_infers_types_unless_like_aurora(account, app, ask):
         "sql": "SELECT id, total FROM orders WHERE created_at > :since ORDER BY id",
         "parameters": [{"name": "since", "value": {"stringValue": "2026-04-01"}}],
     }
+    with pytest.raises(ClientError, match="HttpEndpointNotEnabled"):
+        data.execute_statement(**statement)
+    rds.enable_http_endpoint(ResourceArn=app["DBClusterArn"])
+    with pytest.raises(ClientError, match="operator does not exist"):
+        data.execute_statement(**statement)
+    statement["parameters"][0]["typeHint"] = "DATE"
     assert data.execute_statement(**statement)["records"] == [
         [{"longValue": 1}, {"stringValue": "12.50"}],
         [{"longValue": 2}, {"stringValue": "7"}],

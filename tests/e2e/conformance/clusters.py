@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import psycopg
-import pymysql
 
+from boreal.client.mysql_connection import MysqlConnection
 from tests.e2e import rds as calls
 from tests.support import sql
 from tests.support.aws_account import Account
@@ -71,7 +71,7 @@ class MysqlCluster:
             "autocommit": True,
             "read_timeout": TIMEOUT_S,
         }
-        return pymysql.connect(**defaults | options)
+        return MysqlConnection(**defaults | options)
 
     def query(self, statement, *, reader=False, **options):
         """`sql.query`, in a session of its own."""

@@ -51,9 +51,10 @@ def test_a_deployment_gets_its_parameter_and_restarts_only_if_the_user_agrees(ow
     with own_fleet.connect() as session:
         assert "--yes" in run(own_fleet, "blue-green create", stdin="n\n", exit_code=2).stderr
         assert session.execute("show wal_level").fetchone() == ("replica",)
+    assert "logical_replication" not in own_fleet.boreal("settings")
     run(own_fleet, "blue-green create", stdin="y\n")
     assert own_fleet.query("show wal_level", own_fleet.reader_dsn) == [("logical",)]
-    run(own_fleet, "blue-green delete", "--with-green", "--yes")
+    run(own_fleet, "blue-green delete", "--with-green")
 
 
 @pytest.mark.expects("restart")

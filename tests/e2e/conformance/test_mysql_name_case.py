@@ -58,6 +58,7 @@ def test_names_ignore_case(quartz):
     assert quartz.query(f"select @@{SETTING}") == [(1,)]
 
 
+@pytest.mark.expects("restart")
 def test_a_later_change_is_refused(fleet, quartz):
     rds = quartz.rds
     with refused():
@@ -77,7 +78,7 @@ def test_a_later_change_is_refused(fleet, quartz):
         )
     for command in (
         ("settings", f"{SETTING}=0"),
-        ("blue-green", "create", f"--setting={SETTING}=0"),
+        ("blue-green", "create", "--yes", f"--setting={SETTING}=0"),
     ):
         assert "cannot be changed" in fleet.boreal(*command, "--cluster=quartz", check=False)
     set_value(rds, "names-1", "1")

@@ -144,6 +144,15 @@ def test_ddl_ends_the_sessions_that_use_its_table_and_no_others(cluster):
         assert run(bystander, COUNT) == before
 
 
+def test_a_lost_tls_session_fails_no_other_of_its_thread(cluster):
+    with cluster.connect() as killed, cluster.connect() as other:
+        run(other, f"kill {killed.thread_id()}")
+        listed = f"select 1 from information_schema.processlist where id = {killed.thread_id()}"
+        until(lambda: not run(other, listed), "the session's end")
+        assert error_of(killed, "do 0")[0] in LOST
+        assert run(other, "select sleep(0.1)") == [(0,)]
+
+
 @pytest.mark.parametrize("reader", [False, True])
 def test_clients_see_no_replication(cluster, reader):
     with cluster.connect(reader=reader) as session, session.cursor() as cursor:

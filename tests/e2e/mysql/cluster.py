@@ -7,8 +7,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
-import pymysql
-
+from boreal.client.mysql_connection import MysqlConnection
 from boreal.engines.mysql.binaries import find_binaries
 from boreal.local.cluster import directory_of
 from tests.e2e.local import LocalCluster
@@ -28,7 +27,7 @@ def connect(dsn, **options):
         "autocommit": True,
         "read_timeout": TIMEOUT_S,
     }
-    return pymysql.connect(**given | options)
+    return MysqlConnection(**given | options)
 
 
 def rows(connection, statement, arguments=None):

@@ -212,3 +212,9 @@ class FakeRds:
     def snapshots(self):
         found = self("DescribeDBClusterSnapshots")["DBClusterSnapshots"]
         return {each["DBClusterSnapshotIdentifier"]: each for each in found}
+
+
+def opt_out(rds):
+    """Give the fleet --no-like-aurora, with which the API also serves small pages."""
+    rds.catalog.entries["main"].spec.fleet.no_like_aurora = True
+    rds.context.watched = asyncio.run(rds.context.inventory())

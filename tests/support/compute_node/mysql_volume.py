@@ -18,8 +18,7 @@ from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
-import pymysql
-
+from boreal.client.mysql_connection import MysqlConnection
 from boreal.engines.mysql import items, log_format
 from boreal.engines.mysql.items import PAGE_BYTES, fork_of
 from boreal.engines.mysql.native.changes import Operation, apply_record
@@ -302,7 +301,7 @@ class ShimmedMysql(StockMysql):
     def connect_by_tcp(self, *, tls=False, **options):
         """A session of the user `app`, which `allow_clients` creates."""
         security = {"ssl": {"check_hostname": False}} if tls else {"ssl_disabled": True}
-        return pymysql.connect(
+        return MysqlConnection(
             host="127.0.0.1", port=self.port, user="app", autocommit=True, **security, **options
         )
 

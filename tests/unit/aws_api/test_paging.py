@@ -61,7 +61,7 @@ def test_every_paginated_list_of_rds_is_sorted_by_members_that_it_has():
 
 
 def test_a_clean_up_of_parameter_groups_leaves_none(rds):
-    for number in range(7):
+    for number in range(47):
         rds(
             "CreateDBClusterParameterGroup",
             DBClusterParameterGroupName=f"pr-{number}",
@@ -75,7 +75,7 @@ def test_a_clean_up_of_parameter_groups_leaves_none(rds):
 
     page = {"Marker": ""}
     while "Marker" in page:
-        page = rds("DescribeDBClusterParameterGroups", MaxRecords=2, Marker=page["Marker"])
+        page = rds("DescribeDBClusterParameterGroups", MaxRecords=20, Marker=page["Marker"])
         for name in own(page):
             rds("DeleteDBClusterParameterGroup", DBClusterParameterGroupName=name)
     assert own(rds("DescribeDBClusterParameterGroups")) == []

@@ -5,7 +5,6 @@ Method: its handlers on an in-memory catalog.
 
 from __future__ import annotations
 
-import asyncio
 from dataclasses import replace
 
 import pytest
@@ -22,7 +21,7 @@ from boreal.rpc.generated.catalog_pb2 import (
     Origin,
     Placement,
 )
-from tests.support.aws_api.fake_control import ENGINE
+from tests.support.aws_api.fake_control import ENGINE, opt_out
 
 SKIP = {"SkipFinalSnapshot": True}
 
@@ -173,11 +172,6 @@ def test_calls_that_need_a_runtime_are_refused_without_one(rds, operation, code)
     assert refused.code == code
     assert code in {shape.name for shape in model.error_shapes}
     assert "containers" in refused.message
-
-
-def opt_out(rds):
-    rds.catalog.entries["main"].spec.fleet.no_like_aurora = True
-    rds.context.watched = asyncio.run(rds.context.inventory())
 
 
 @pytest.mark.parametrize(("count", "strict"), [(0, False), (-1, False), (19, True), (101, True)])

@@ -14,6 +14,7 @@ from aws_api.cloudwatch.integrations import samples
 from aws_api.rds.events.integrations import derive
 from aws_api.rds.integration_status import observe, report
 from boreal.rpc.generated.warehouse_pb2 import IntegrationStatus
+from tests.support.aws_api.fake_control import opt_out
 from tests.support.aws_api.policies import allow, deny
 
 ALLOWED = [{"Key": "boreal:allow-unencrypted", "Value": "true"}]
@@ -74,6 +75,7 @@ def test_names_quota_filters_and_pages(rds, valid):
         found = rds("DescribeIntegrations", **parameters)["Integrations"]
         return [each["IntegrationName"] for each in found]
 
+    opt_out(rds)
     marker = rds("DescribeIntegrations", MaxRecords=3)["Marker"]
     assert names(MaxRecords=2, Marker=marker) == ["i3", "i4"]
     assert names(Filters=[{"Name": "target-arn", "Values": [valid["TargetArn"]]}]) == ["i0"]
