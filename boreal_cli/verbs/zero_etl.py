@@ -104,6 +104,8 @@ def create(
     import asyncio
 
     from boreal.engines.required_parameters import for_integration
+    from boreal.local import warehouse
+    from boreal.local.cluster import ClusterConfig
     from boreal.operations.required_parameters import provide
     from boreal_cli.summary import Terminal
     from boreal_cli.zero_etl import integrations
@@ -120,6 +122,8 @@ def create(
     )
 
     def prepare() -> None:
+        if isinstance(place, ClusterConfig):
+            warehouse.check_installed()
         asyncio.run(
             provide(place, for_integration, lambda x: yes or agrees(x), Terminal(), request.cluster)
         )
