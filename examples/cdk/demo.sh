@@ -15,7 +15,9 @@ invoke() {
 }
 
 npm install --no-audit --no-fund
-python3 -m venv --without-pip "$work/venv" # MiniStack needs an older botocore than Boreal
+# By its real path: MiniStack gives up root, and could not follow a link in root's home.
+python=$(python3 -c 'import os, sys; print(os.path.realpath(sys.executable))')
+"$python" -m venv --without-pip "$work/venv" # MiniStack needs an older botocore than Boreal
 python3 -m uv pip install --quiet --python "$work/venv" --requirements requirements.txt
 
 boreal up --port "${SQL_PORT:-54420}" >/dev/null

@@ -5,6 +5,7 @@ stores both engines, a clone, a snapshot, an archive, a replaced node, an integr
 records. Then this checkout starts the same directory.
 """
 
+import os
 import shutil
 import subprocess
 import sysconfig
@@ -15,6 +16,7 @@ import pytest
 
 from boreal.engines.downloads import cached_download
 from boreal.local.cluster import directory_of
+from boreal.system import syscalls
 from boreal.system.cached_files import ensure_file
 from tests.e2e.clones import clone, created
 from tests.e2e.local import LocalCluster, fleet_directory
@@ -37,6 +39,11 @@ RELEASES = {
 REPOSITORY = RELEASED.parents[1]
 POSTGRES_SUM = "select count(*), md5(string_agg(t::text, '' order by id)) from t"
 MYSQL_SUM = "select count(*), sum(crc32(concat(id, j))) from t"
+SYSCALLS = """
+import os, newer_syscalls
+os.pidfd_open, os.MFD_CLOEXEC = newer_syscalls.pidfd_open, 1
+os.memfd_create = lambda name, flags: newer_syscalls.memfd_create(name, inheritable=not flags)
+"""
 TOTALS = "select count(*), sum(id) from t"
 
 
@@ -73,6 +80,9 @@ def install_release(directory, release, majors="16"):
     uv("pip", "install", python, "--no-deps", "--no-cache", "--compile-bytecode", wheel)
     (packages,) = directory.glob("lib/python*/site-packages")
     (packages / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
+    if not hasattr(os, "pidfd_open"):  # as in conda-forge's Python; the oldest release calls it
+        shutil.copy(syscalls.__file__, packages / "newer_syscalls.py")
+        (packages / "sitecustomize.py").write_text(SYSCALLS)
     return directory / "bin" / "boreal"
 
 
