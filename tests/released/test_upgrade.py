@@ -41,7 +41,8 @@ POSTGRES_SUM = "select count(*), md5(string_agg(t::text, '' order by id)) from t
 MYSQL_SUM = "select count(*), sum(crc32(concat(id, j))) from t"
 SYSCALLS = """
 import os, newer_syscalls
-os.pidfd_open, os.MFD_CLOEXEC = newer_syscalls.pidfd_open, 1
+os.MFD_CLOEXEC = 1
+os.pidfd_open = lambda pid, flags=0: newer_syscalls.pidfd_open(pid)
 os.memfd_create = lambda name, flags: newer_syscalls.memfd_create(name, inheritable=not flags)
 """
 TOTALS = "select count(*), sum(id) from t"

@@ -9,6 +9,7 @@
 #include "optimizer/planner.h"
 #include "storage/lockdefs.h"
 #include "utils/fmgrtab.h"
+#include "utils/relcache.h"
 
 #include "versions.h"
 
