@@ -52,6 +52,7 @@ def test_serverless_instances(running):
 
 @pytest.mark.long
 @pytest.mark.like_aurora
+@pytest.mark.expects("restart", "failover")
 def test_zero_etl(running):
     assert "lab_background" in run_commands(running.cluster, example("boreal integration create"))
     running.cluster.boreal("integration", "drop", "--yes")
