@@ -62,6 +62,7 @@ REMOTE = $(IN_STACK) </dev/null boreal
 COMPOSE_UP = $(if $(filter boreal,$(PROJECT)),COMPOSE_IGNORE_ORPHANS=true) \
              $(if $(RUNTIME),$(WITH_RUNTIME),$(COMPOSE) --file deploy/docker-compose.no-runtime.yml) up --detach
 ASK_CLUSTER = $(IN_STACK) <deploy/ask_cluster.py python3 -
+AUTHORITY = --authority="$(abspath $(SECRETS))/tls/ca.crt"
 
 .PHONY: test presubmit durations test-all test-unit test-integration test-e2e test-safety test-monitoring test-imports test-backups test-regions test-serverless test-versions test-zero-etl test-fleet test-packaging test-kubernetes
 .PHONY: install setup constraints lock-engines up down global-up global-down long long-status coverage chaos lab lab-mysql simulate differential oracle check format bench bench-mysql soak failover lag readers proto clean
@@ -304,7 +305,7 @@ compose-start: image secrets
 
 compose-up: compose-start  ## a cluster in containers (ENGINE=mysql, RUNTIME=docker, COMPOSE_PROFILES=observe)
 	@$(REMOTE) wait --readers 2
-	@$(ASK_CLUSTER) main --dsn 127.0.0.1 $${BOREAL_WRITER_PORT:-54320}
+	@$(ASK_CLUSTER) main $(AUTHORITY) --dsn 127.0.0.1 $${BOREAL_WRITER_PORT:-54320}
 
 compose-clone:     ## a clone, in a container of its own (NAME=dev PORT=54330)
 	@$(REMOTE) clone $(NAME) --port $(PORT)
@@ -313,7 +314,7 @@ compose-clone:     ## a clone, in a container of its own (NAME=dev PORT=54330)
 		$(COMPOSE) run --detach --no-deps --name $${BOREAL_PREFIX-}$(NAME) --publish 127.0.0.1:$(PORT):5432 \
 		-e BOREAL_CLUSTER=$(NAME) -e BOREAL_ADVERTISE=$${BOREAL_PREFIX-}$(NAME) -e BOREAL_HANDOVER_DIR=/tmp \
 		db-1 compute_node --name=db-1 --engine=$$($(ASK_CLUSTER) $(NAME))
-	@$(ASK_CLUSTER) $(NAME) --dsn 127.0.0.1 $(PORT)
+	@$(ASK_CLUSTER) $(NAME) $(AUTHORITY) --dsn 127.0.0.1 $(PORT)
 
 compose-down:      ## stop and remove the containers; what is stored stays (ARGS=--volumes deletes it)
 	@# The control plane stops first, or it would replace the containers that it started.

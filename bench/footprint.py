@@ -38,8 +38,9 @@ from boreal.testing.mysql import MysqlTemplate
 from boreal.testing.postgres import PostgresTemplate
 from boreal.testing.requirements import Requirements
 from boreal.testing.run import Run
-from boreal.testing.template import TEMPLATE, with_database
+from boreal.testing.template import TEMPLATE
 from boreal.testing.workspace import Workspace
+from boreal.urls import with_database
 
 _STOCK = "stock: initialize and start"
 _STOCK_TEST = "stock: a test's database"

@@ -41,7 +41,7 @@ class Target:
     @classmethod
     def parse(cls, dsn: str) -> Target:
         """Read a libpq connection string, or a URL of either engine."""
-        parts = conninfo_to_dict(re.sub(r"^mysql://", "postgresql://", dsn))
+        parts = conninfo_to_dict(re.sub(r"^mysql://([^?]*).*", r"postgresql://\1", dsn))
         return cls(
             host=str(parts["host"]),
             port=int(parts["port"] or 5432),

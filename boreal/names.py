@@ -13,6 +13,8 @@ ENVIRONMENT_PREFIX: Final = "BOREAL"
 """The prefix of the environment variables that stand for a process's options: BOREAL_TLS_DIR for
 --tls-dir.
 """
+IN_IMAGE_VARIABLE: Final = f"{ENVIRONMENT_PREFIX}_IN_IMAGE"
+"""The environment variable that Boreal's container image sets."""
 SERVICE_ENDPOINTS: Final = tuple(
     f"AWS_ENDPOINT_URL_{each}"
     for each in (
@@ -33,7 +35,6 @@ DATABASES: Final = {POSTGRES: DATABASE, MYSQL: "boreal"}
 """The database that a new cluster has, by engine."""
 ENGINE_TITLES: Final = {POSTGRES: "PostgreSQL", MYSQL: "MySQL"}
 """Every engine that a cluster can have, with its name in messages."""
-_SCHEMES: Final = {POSTGRES: "postgresql", MYSQL: "mysql"}
 
 # Process names, which are also the names in their certificates.
 CONTROL: Final = "control"
@@ -96,12 +97,6 @@ starts with an empty cache.
 
 _STORAGE_NODE: Final = re.compile(r"sn-[1-9][0-9]{0,8}")
 _CLUSTER_NAME: Final = re.compile(r"[a-z][a-z0-9-]{0,30}")
-
-
-def connection_string(engine: str, host: str, port: int, password: str = "") -> str:
-    """The URL by which the master user connects. `password` must need no escaping."""
-    user = f"{MASTER_USER}:{password}" if password else MASTER_USER
-    return f"{_SCHEMES[engine]}://{user}@{host}:{port}/{DATABASES[engine]}"
 
 
 def is_storage_node(name: str) -> bool:

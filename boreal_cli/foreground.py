@@ -21,7 +21,7 @@ from boreal.local.data_dir import has_cluster, prepared
 from boreal.local.exposure import Exposure
 from boreal.local.process_record import ProcessState, look
 from boreal.local.processes import LocalProcesses
-from boreal.names import ENDPOINTS, connection_string
+from boreal.names import ENDPOINTS
 from boreal.observability.metrics import served
 from boreal.operations.interrupt import interrupt_on_termination
 from boreal.operations.lifecycle import bring_up, take_down
@@ -29,6 +29,7 @@ from boreal.operations.regions.membership import is_secondary
 from boreal.operations.rehearsal import Rehearsal, serving_at
 from boreal.operations.up_options import UpOptions
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+from boreal.urls import connection_string
 from boreal_cli import init_scripts
 from boreal_cli.summary import Terminal
 from boreal_cli.wait import serving

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from urllib.parse import quote
+from pathlib import Path
 
-from boreal.names import connection_string
+from boreal.urls import connection_string
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -20,8 +20,12 @@ class Login:
     """The cluster's `ClusterSpec.major`, by which the client is chosen: pg_dump refuses a server
     that is newer than itself.
     """
+    authority: Path | None = None
+    """The certificate authority that the connection string names."""
 
     @property
     def dsn(self) -> str:
         """The connection string."""
-        return connection_string(self.engine, self.host, self.port, quote(self.password, safe=""))
+        return connection_string(
+            self.engine, self.host, self.port, self.password, authority=self.authority
+        )

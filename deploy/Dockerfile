@@ -138,6 +138,7 @@ shim.install(engine); plugin.install(engine)'; \
 ENV PATH=/opt/boreal/bin:$PATH \
     PYTHONUNBUFFERED=1 \
     XDG_CACHE_HOME=/var/lib/boreal/data/engine/cache \
+    BOREAL_IN_IMAGE=1 \
     BOREAL_HOST=0.0.0.0 \
     BOREAL_DATA_DIR=/var/lib/boreal/data \
     BOREAL_ENGINE_DIR=/opt/boreal/engine \

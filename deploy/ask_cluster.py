@@ -12,8 +12,8 @@ from pathlib import Path
 
 import click
 
-from boreal.names import connection_string
 from boreal.system import user_text
+from boreal.urls import connection_string
 
 _ATTEMPTS, _RETRY_S = 120, 0.5
 
@@ -35,7 +35,8 @@ def _engines() -> dict[str, str]:
 @click.argument("cluster")
 @click.option("--expect", default="", help="Fail if the cluster has another engine.")
 @click.option("--dsn", type=(str, int), help="Print a connection string with this host and port.")
-def main(cluster: str, expect: str, dsn: tuple[str, int] | None) -> None:
+@click.option("--authority", type=Path, help="The host's path of ca.crt, for that string.")
+def main(cluster: str, expect: str, dsn: tuple[str, int] | None, authority: Path | None) -> None:
     """Print the engine of CLUSTER."""
     engine = _engines().get(cluster, "")
     if expect not in {"", engine}:
@@ -44,7 +45,7 @@ def main(cluster: str, expect: str, dsn: tuple[str, int] | None) -> None:
             "RUNTIME=docker, or delete all data: make compose-down ARGS=--volumes"
         )
     password = user_text.read_password(Path(os.environ["BOREAL_PASSWORD_FILE"]))
-    click.echo(connection_string(engine, *dsn, password) if dsn else engine)
+    click.echo(connection_string(engine, *dsn, password, authority=authority) if dsn else engine)
 
 
 if __name__ == "__main__":

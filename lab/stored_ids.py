@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from urllib.parse import quote, urlsplit
 
 from boreal.errors import ProcessFailed
 from boreal.operations.stored_writes import WriteCount, await_stored, compare
+from boreal.urls import with_database
 from lab.checkers.expectation import acknowledged
 from lab.history import Operation
 from lab.result import Verdict, VerdictStatus
@@ -24,7 +24,7 @@ def read(command: Command, timeout_s: float = _QUERY_TIMEOUT_S) -> list[object]:
     """
     dsn = command.dsn()
     if command.database:
-        dsn = urlsplit(dsn)._replace(path=f"/{quote(command.database, safe='')}").geturl()
+        dsn = with_database(dsn, command.database)
 
     def run(session: Session) -> list[object]:
         session.run("start transaction read only")

@@ -43,7 +43,8 @@ jobs:
       - name: Install the programs that tests need
         run: |
           sudo apt-get update
-          sudo apt-get install --yes --no-install-recommends etcd-server locales patchelf prometheus sysbench
+          sudo apt-get install --yes --no-install-recommends etcd-server locales patchelf prometheus sysbench \
+            golang-go golang-github-jackc-pgx-v4-dev
       - if: matrix.name == 'kubernetes'
         uses: helm/kind-action@v1
         with:

@@ -26,12 +26,12 @@ from boreal.names import (
     WAREHOUSE,
     check_engine,
     check_name,
-    connection_string,
     is_storage_node,
 )
 from boreal.security.salted_password import salted
 from boreal.system.files import make_public_directory, write_atomic
 from boreal.types import InstanceName
+from boreal.urls import connection_string
 
 POSTGRES_PORT = 54320
 """The default port of the writer endpoint; the reader endpoint has the next one."""
@@ -192,9 +192,10 @@ class ClusterConfig:
     @property
     def global_dsn(self) -> str:
         """The master user's connection string for the global writer endpoint of a global cluster's
-        member.
+        member. It names no authority, because the certificate may be another region's.
         """
-        return self._dsn_at(self.hosts.global_writer, self.postgres_port)
+        host = self.hosts.global_writer
+        return connection_string(self.engine, host, self.postgres_port, self.password)
 
     @property
     def password(self) -> str:
@@ -214,7 +215,8 @@ class ClusterConfig:
         return self._dsn_at(HOST, self.exposed_port(name) or self.instance(name).postgres_port)
 
     def _dsn_at(self, host: str, port: int) -> str:
-        return connection_string(self.engine, host, port, self.password)
+        authority = self.fleet.url_authority
+        return connection_string(self.engine, host, port, self.password, authority=authority)
 
     def instance(self, name: str) -> InstanceEntry:
         """The instance of that name. Raises BadUsage, with the names there are, if there is

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, fields
 from pathlib import Path
@@ -11,7 +12,7 @@ from boreal.engines.postgres.installation import BUNDLED
 from boreal.errors import BadUsage
 from boreal.local.exposure import Exposure
 from boreal.model.regions import DEFAULT_REGION
-from boreal.names import COMMAND, CONTROL, ENDPOINTS, HOST, REPLICATOR, WAREHOUSE
+from boreal.names import COMMAND, CONTROL, ENDPOINTS, HOST, IN_IMAGE_VARIABLE, REPLICATOR, WAREHOUSE
 from boreal.types import NodeName
 
 if TYPE_CHECKING:
@@ -199,6 +200,14 @@ class FleetConfig:
     def authority(self) -> Path:
         """The certificate of the authority that signed the fleet's certificates."""
         return self.tls_dir / "ca.crt"
+
+    @property
+    def url_authority(self) -> Path | None:
+        """The `authority` that the fleet's connection strings name.
+
+        There is none without TLS, and in Boreal's image, whose clients have other files.
+        """
+        return None if self.insecure or os.environ.get(IN_IMAGE_VARIABLE) else self.authority
 
     @property
     def command_tls_dir(self) -> Path:

@@ -15,11 +15,12 @@ from boreal.local.data_dir import IMPORT_SOURCE
 from boreal.migration.record import ATTRIBUTE, Record, Stage, record_of
 from boreal.migration.source import Job, Target
 from boreal.model.loopback import Hosts
-from boreal.names import FIRST, connection_string
+from boreal.names import FIRST
 from boreal.operations.pausing import can_pause
 from boreal.operations.reporter import Reporter
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec
 from boreal.system.files import remove_with_drafts, write_atomic
+from boreal.urls import connection_string
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -7,7 +7,6 @@ import secrets
 import time
 from copy import deepcopy
 from functools import partial
-from urllib.parse import quote
 
 from boreal.client.capacity import set_range
 from boreal.engines import POSTGRES, locales, majors
@@ -37,6 +36,7 @@ from boreal.operations.printable import printable
 from boreal.operations.reporter import Reporter, Silent
 from boreal.operations.retention import default_retention
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
+from boreal.urls import with_database
 
 _TOKEN_BYTES = 6
 _ATTEMPTS = 3
@@ -134,7 +134,7 @@ def _attempt(
     else:
         destination.complete(record)
     if database := job.notes.get(DATABASE_NOTE):
-        return f"{dsn.rpartition('/')[0]}/{quote(database, safe='')}"
+        return with_database(dsn, database)
     return dsn
 
 

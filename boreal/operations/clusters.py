@@ -20,13 +20,14 @@ from boreal.local.command_lines import control_plane_runs
 from boreal.local.data_dir import delete_files
 from boreal.local.processes import LocalProcesses
 from boreal.model import like_aurora
-from boreal.names import FIRST, PUBLISHED_PORT, check_name, connection_string
+from boreal.names import FIRST, PUBLISHED_PORT, check_name
 from boreal.operations.engine_choice import check_prerequisites
 from boreal.operations.pausing import choose_pause_after_s
 from boreal.operations.reporter import Reporter
 from boreal.operations.starting import Start
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, ClusterState, Origin
 from boreal.types import format_lsn
+from boreal.urls import connection_string
 
 
 def new_spec(name: str, source: str, target: RecoveryTarget | None) -> ClusterSpec:

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Final
-from urllib.parse import quote, urlsplit
+from urllib.parse import urlsplit
 
 from boreal.engines import POSTGRES
 from boreal.engines.mysql import client_options
@@ -21,9 +21,10 @@ from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import control_plane_runs
 from boreal.local.ports import free_ports, is_free
 from boreal.local.processes import LocalProcesses
-from boreal.names import DATABASES, ENDPOINTS, FIRST, MASTER_USER, connection_string
+from boreal.names import DATABASES, ENDPOINTS, FIRST, MASTER_USER
 from boreal.system import environment, libraries
 from boreal.system.syscalls import pidfd_open
+from boreal.urls import connection_string
 from boreal_launcher import AS_MODULE
 
 NAME: Final = "rehearsal"
@@ -98,8 +99,10 @@ def start(config: ClusterConfig, rehearsal: Rehearsal) -> PrivateEndpoints:
         writer, reader = hosts.writer, hosts.reader
     else:
         variables = _resolver_variables(config, int(report["dns_port"]))
+    # The program runs beside the fleet, so it has the fleet's files also in a container.
+    authority = None if config.fleet.insecure else config.fleet.authority
     url, reader_url = (
-        connection_string(config.engine, host, port, quote(config.password, safe=""))
+        connection_string(config.engine, host, port, config.password, authority=authority)
         for host in (writer, reader)
     )
     variables |= {"DATABASE_URL": url, "DATABASE_READER_URL": reader_url}

@@ -31,8 +31,9 @@ from boreal.testing import entries
 from boreal.testing.aws import AwsApi
 from boreal.testing.cluster import bring_up
 from boreal.testing.requirements import Requirements
-from boreal.testing.template import TEMPLATE, Template, with_database
+from boreal.testing.template import TEMPLATE, Template
 from boreal.testing.workspace import Workspace
+from boreal.urls import with_database
 
 Prepare = Callable[[str], object]
 """A function that fills the template database, given its connection string."""

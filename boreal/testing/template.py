@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from typing import Final, Protocol
-from urllib.parse import urlsplit
 
 TEMPLATE: Final = "boreal_template"
 """The database that is copied for each test."""
@@ -40,8 +39,3 @@ class Template(Protocol):
 
     def close(self) -> None:
         """Close the connection."""
-
-
-def with_database(dsn: str, name: str) -> str:
-    """The connection string of another database of the same server."""
-    return urlsplit(dsn)._replace(path=f"/{name}").geturl()

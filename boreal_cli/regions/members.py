@@ -13,7 +13,7 @@ from boreal.local.builds import installation_for
 from boreal.local.cluster import ClusterConfig
 from boreal.local.master_key import ensure_master_key
 from boreal.model.regions import SAME_REGION, default_name, display_name, display_region
-from boreal.names import FIRST, check_name, connection_string
+from boreal.names import FIRST, check_name
 from boreal.operations import clusters
 from boreal.operations.engine_choice import check_prerequisites
 from boreal.operations.interrupt import on_interrupt
@@ -22,6 +22,7 @@ from boreal.operations.regions import following, links
 from boreal.operations.reporter import Reporter
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, ClusterState, Origin
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, GlobalClusterState, Member
+from boreal.urls import connection_string
 from boreal_cli.remote.addresses import cluster_address
 
 

@@ -11,10 +11,11 @@ from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs
 from boreal.local.data_dir import has_cluster
 from boreal.local.regions import linked_fleets
-from boreal.names import FIRST, connection_string
+from boreal.names import FIRST
 from boreal.operations.regions import membership
 from boreal.rpc.generated.regions_pb2 import GlobalClusterState, LinkState, Member, MemberState
 from boreal.types import format_lsn
+from boreal.urls import connection_string
 from boreal_cli.status import Json
 
 

@@ -71,7 +71,12 @@ def _login(
         config = config.with_fleet(exposure=Exposure())
     host, port = _local_address(config, reader, instance, global_)
     return Login(
-        engine=config.engine, host=host, port=port, password=config.password, major=config.major
+        engine=config.engine,
+        host=host,
+        port=port,
+        password=config.password,
+        major=config.major,
+        authority=None if global_ else config.fleet.url_authority,  # as `config.global_dsn`
     )
 
 

@@ -5,22 +5,16 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator, Sequence
 from typing import Final
-from urllib.parse import quote, urlsplit
 
 from boreal.client.capacity import range_of
 from boreal.engines import MYSQL, POSTGRES
+from boreal.local.cluster import ClusterConfig
 from boreal.model.identifiers import identifier_of, zone_of
 from boreal.model.maintenance import DEFAULT_WINDOW
-from boreal.names import (
-    DATABASES,
-    ENGINE_TITLES,
-    HOST,
-    MASTER_USER,
-    PUBLISHED_PORT,
-    connection_string,
-)
+from boreal.names import DATABASES, ENGINE_TITLES, HOST, MASTER_USER, PUBLISHED_PORT
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CustomEndpoint, InstanceSpec
 from boreal.rpc.generated.control_pb2 import ChosenSetting
+from boreal.urls import connection_string, with_database
 from boreal_console import arns, proxies
 from boreal_console.commands import boreal
 from boreal_console.dialogs import command_box
@@ -104,10 +98,11 @@ def url_of(fleet: Fleet, entry: CatalogEntry) -> str:
     elif primary_region_of(entry):
         host = placement.reader_host or host
         port = port if placement.reader_host else placement.reader_port
-    scheme = urlsplit(connection_string(engine, host, port)).scheme
-    user = quote(fleet.master_user(spec.name), safe="")
-    database = quote(fleet.database(spec.name) or DATABASES[engine], safe="")
-    return f"{scheme}://{user}@{host}:{port}/{database}"
+    place = fleet.setup.place
+    authority = place.fleet.url_authority if isinstance(place, ClusterConfig) else None
+    user = fleet.master_user(spec.name)
+    url = connection_string(engine, host, port, user=user, authority=authority)
+    return with_database(url, fleet.database(spec.name) or DATABASES[engine])
 
 
 def _url_box(fleet: Fleet, entry: CatalogEntry) -> Iterator[Node]:

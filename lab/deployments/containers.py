@@ -22,16 +22,10 @@ from boreal.concurrency.waiting import wait_until
 from boreal.engines import MYSQL
 from boreal.errors import BadUsage, ProcessFailed
 from boreal.local.process_record import ProcessState
-from boreal.names import (
-    CONTROL,
-    DATABASE,
-    ENDPOINTS,
-    MASTER_USER,
-    connection_string,
-    is_storage_node,
-)
+from boreal.names import CONTROL, DATABASE, ENDPOINTS, MASTER_USER, is_storage_node
 from boreal.rpc.edge import error_from_wire
 from boreal.rpc.generated import common_pb2, compute_pb2
+from boreal.urls import connection_string
 from lab.command import TIMEOUT_S, run
 from lab.deployments import container_needs
 from lab.deployments.container_needs import CONTAINER_FAULTS, is_instance
@@ -181,7 +175,7 @@ class ContainerDeployment(ABC):
     def _dsn_at(self, address: str) -> str:
         host, _, port = address.rpartition(":")
         if self._engine == MYSQL:
-            return connection_string(MYSQL, host, int(port), quote(self._password, safe=""))
+            return connection_string(MYSQL, host, int(port), self._password)
         return make_conninfo(
             host=host, port=port, user=MASTER_USER, password=self._password, dbname=DATABASE
         )

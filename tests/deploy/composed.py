@@ -23,7 +23,8 @@ from typing import Any
 import psycopg
 
 from boreal.engines.postgres.installation import client_program
-from boreal.names import HOST, connection_string
+from boreal.names import HOST
+from boreal.urls import connection_string
 from tests.deploy.docker_engine import compose, dead_proxy, docker, logged_crashes, run
 from tests.deploy.image import REPOSITORY, make_command
 from tests.support import sql

@@ -16,7 +16,8 @@ from typing import Any
 
 from boreal.client.kubernetes_api import ZONE_LABEL
 from boreal.engines import MYSQL, POSTGRES
-from boreal.names import HOST, connection_string
+from boreal.names import HOST
+from boreal.urls import connection_string
 from lab.sessions import connect, retrying
 from lab.workloads.ledger_run import LedgerRun
 from tests.deploy.docker_engine import docker, run

@@ -10,8 +10,8 @@ import re
 import pytest
 
 from boreal.engines.mysql import installation as mysql
-from boreal.names import connection_string
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+from boreal.urls import connection_string
 from tests.deploy.reported_endpoints import CREATE_USER
 from tests.e2e.mysql.cluster import query
 from tests.kubernetes.api_server import RESOURCES

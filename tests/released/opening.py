@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from boreal.urls import with_database
 from tests.e2e.local import LocalCluster
 from tests.support.waiting import TIMEOUT_S
 
@@ -41,4 +42,4 @@ def answers(cluster: LocalCluster, name: str) -> str:
 
 
 def shop(cluster: LocalCluster) -> str:
-    return cluster.dsn.removesuffix("/postgres") + "/shop"
+    return with_database(cluster.dsn, "shop")

@@ -18,6 +18,7 @@ import psutil
 import psycopg
 import pytest
 
+from boreal.urls import with_database
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.local import LocalCluster
 from tests.e2e.roles import await_answer, await_feedback, await_new_life, await_replay, settled
@@ -206,7 +207,7 @@ def test_every_instance_tells_the_topology_in_any_database(cluster: LocalCluster
     """
     for name in cluster.instances:
         for database in ("postgres", "later"):
-            dsn = cluster.dsn_of(name).removesuffix("postgres") + database
+            dsn = with_database(cluster.dsn_of(name), database)
             await_answer(cluster, topology, expected, dsn)
     lags = cluster.query(
         "select replica_lag_in_msec is null, highest_lsn_rcvd is null from aurora_replica_status()"

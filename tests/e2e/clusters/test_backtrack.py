@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 import pytest
 
+from boreal.urls import with_database
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.disks import whole
 from tests.e2e.local import LocalCluster
@@ -82,7 +83,7 @@ def test_there_and_back_under_load(cluster: LocalCluster) -> None:
 
     DROP DATABASE is special: it invalidates the database and deletes its files before it commits.
     """
-    name, shop = "there and back", cluster.dsn.removesuffix("postgres") + "shop"
+    name, shop = "there and back", with_database(cluster.dsn, "shop")
     cluster.query("create database shop")
     cluster.query("create unlogged table orders as select generate_series(1, 1000) n", shop)
     cluster.query("create table precious as select n from generate_series(1, 5000) n")

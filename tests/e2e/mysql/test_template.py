@@ -7,7 +7,8 @@ import pytest
 
 from boreal.errors import BadUsage
 from boreal.testing.mysql import MysqlTemplate
-from boreal.testing.template import TEMPLATE, with_database
+from boreal.testing.template import TEMPLATE
+from boreal.urls import with_database
 from tests.e2e.mysql.cluster import connect, rows
 
 SCHEMA = (

@@ -118,13 +118,13 @@ def test_base_backups_are_refused_however_they_are_asked_for(cluster: LocalClust
     for kind in ("true", "database"):
         done = subprocess.run(
             [client_program("pg_basebackup"), "--pgdata=-", "--format=tar", "--wal-method=none",
-             f"--dbname={cluster.dsn}?replication={kind}"],
+             f"--dbname={cluster.dsn}&replication={kind}"],
             capture_output=True, text=True, timeout=TIMEOUT_S, check=False,
         )  # fmt: skip
         assert done.returncode != 0
         assert done.stdout == ""
     with pytest.raises(psycopg.OperationalError, match="pg_hba"):
-        cluster.connect(f"{cluster.dsn}?replication=true")
+        cluster.connect(f"{cluster.dsn}&replication=true")
 
 
 @pytest.mark.long

@@ -11,6 +11,7 @@ from contextlib import suppress
 
 from pyiceberg.table import StaticTable
 
+from boreal.urls import with_database
 from tests.e2e.zero_etl.replicated import replicated
 from tests.support.waiting import until
 
@@ -68,7 +69,7 @@ def test_changes_ddl_and_a_kill(fleet, account, postgres, tmp_path):
 
 
 def test_a_database_that_leaves_the_filter_takes_only_its_own_tables(account, postgres, tmp_path):
-    other = postgres.dsn.removesuffix("postgres") + "leaving"
+    other = with_database(postgres.dsn, "leaving")
     postgres.query("create database leaving")
     for dsn in (postgres.dsn, other):
         postgres.query("create table items (id int primary key); insert into items values (1)", dsn)

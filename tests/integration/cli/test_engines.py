@@ -42,8 +42,8 @@ def test_each_cluster_of_a_fleet_has_its_own_engine(config):
     shop.data_dir.mkdir(parents=True)
     shop.save()
     assert boreal(config.data_dir, "dsn").output.startswith("postgresql://")
-    assert boreal(config.data_dir, "dsn", "--cluster=shop").output == (
-        f"mysql://boreal:{config.fleet.master_password}@127.0.0.1:{shop.postgres_port}/boreal\n"
+    assert boreal(config.data_dir, "dsn", "--cluster=shop").output.startswith(
+        f"mysql://boreal:{config.fleet.master_password}@127.0.0.1:{shop.postgres_port}/boreal"
     )
 
 

@@ -61,7 +61,7 @@ def test_a_reader_of_a_cluster_that_is_down_is_added_only(config: ClusterConfig)
     assert "`boreal up` will start it" in result.output
     entry = cluster.load(config.data_dir).instance("db-4")
     assert entry.tier == 0
-    assert result.output.splitlines()[-1].endswith(f":{entry.postgres_port}/postgres")
+    assert f":{entry.postgres_port}/postgres" in result.output.splitlines()[-1]
     assert LocalProcesses(config.data_dir).names() == []
 
 

@@ -1,0 +1,25 @@
+// Prints the value of the query in its argument, from $DATABASE_URL.
+package main
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"os"
+
+	"github.com/jackc/pgx/v4"
+)
+
+func main() {
+	ctx := context.Background()
+	connection, err := pgx.Connect(ctx, os.Getenv("DATABASE_URL"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer connection.Close(ctx)
+	var value string
+	if err := connection.QueryRow(ctx, os.Args[1]).Scan(&value); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(value)
+}
