@@ -188,7 +188,11 @@ class Cluster:
         return instances.add_reader(self._config(), DEFAULT_TIER, Silent())
 
     def fail_over(self, target: str = "") -> str:
-        """Make a reader the writer, losing nothing; return its name once it serves."""
+        """Make a reader the writer, losing nothing; return its name once it serves.
+
+        The endpoints of `dsn` hide most of a failover from clients. To see how your application
+        would fare on Aurora, connect it through `rehearsal`.
+        """
         return asyncio.run(instances.fail_over(self._config(), target)).writer
 
     def kill(self, process: str) -> None:
