@@ -282,7 +282,8 @@ image-extensions: image  ## the image on Debian 13, with its PostgreSQL 17 and E
 
 wheels: setup      ## download all that `make image` needs, for a build without a network (Linux, Python 3.14)
 	@$(BIN)/python deploy/download_wheels.py $(WHEELS)
-	@$(DOWNLOAD) $(WHEELS)/postgresql
+	@$(DOWNLOAD) $(WHEELS)/postgresql-17 17
+	@$(DOWNLOAD) $(WHEELS)/postgresql 16
 	@$(BIN)/python -m boreal.engines.mysql.installation $(WHEELS)/mysql
 	@$(BIN)/python build_support/headers.py $(WHEELS)/headers
 	@$(DOWNLOAD_BUILDS)

@@ -35,6 +35,7 @@ from bench.sustained.run import run_sustained
 from bench.systems import System
 from bench.workspace import make_workspace, require_disk
 from boreal.engines import POSTGRES
+from boreal.engines.majors import DEFAULT
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.engines.versions import chosen_major
 from boreal.quorum import SIX_WAY
@@ -298,7 +299,7 @@ class _Bench:
     def run(self) -> None:
         """Run the side-by-side measurements, and then those of the goals."""
         with make_workspace(self._directory) as workspace:
-            engine = find_binaries(workspace)
+            engine = find_binaries(workspace, DEFAULT.bundled)
             self._metadata["versions"] = machine.describe_versions(engine)
             if self._plan.systems:
                 self._findings.attempt("side by side", lambda: self._side_by_side(engine))

@@ -27,8 +27,10 @@ from bench.mysql import server as stock_mysql
 from bench.postgres import PostgresServer
 from bench.workspace import make_workspace, require_disk, stored_bytes
 from boreal.engines import MYSQL, POSTGRES
+from boreal.engines.majors import DEFAULT
 from boreal.engines.mysql import binaries as mysql_binaries
 from boreal.engines.postgres import binaries as postgres_binaries
+from boreal.engines.versions import chosen_major
 from boreal.local import cluster
 from boreal.local.ports import free_ports
 from boreal.operations import clusters
@@ -105,7 +107,7 @@ def _stock(engine: str, directory: Path, seconds: Seconds) -> Iterator[str]:
                 mysqld.start()
             yield f"mysql://root@127.0.0.1:{port}/mysql"
         else:
-            binaries = postgres_binaries.find_binaries(home)
+            binaries = postgres_binaries.find_binaries(home, DEFAULT.bundled)
             server = PostgresServer(binaries, home / "stock", port=port, password="stock")
             stack.callback(server.stop)
             with _timed(seconds, _STOCK):
@@ -117,7 +119,7 @@ def _stock(engine: str, directory: Path, seconds: Seconds) -> Iterator[str]:
 
 def _add_cluster(fleet: Cluster, engine: str, name: str) -> None:
     spec = clusters.new_spec(name, "", None)
-    spec.engine = engine
+    spec.engine, spec.major = engine, chosen_major(engine, None)
     _execute(clusters.create(cluster.load(fleet.data_dir), spec, None, 0, Silent()), "select 1")
 
 

@@ -33,6 +33,7 @@ from bench.harness import (
 )
 from bench.systems import Boreal
 from bench.workspace import make_workspace, require_disk, require_space, stored_bytes
+from boreal.engines.majors import DEFAULT
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.errors import BorealError
 from boreal.local import cluster
@@ -217,7 +218,7 @@ def _run(
 ) -> None:
     log(f"loading at scale {found['scale']}")
     with make_workspace(directory) as workspace:
-        engine, boreal = find_binaries(workspace), Boreal(workspace / "boreal")
+        engine, boreal = find_binaries(workspace, DEFAULT.bundled), Boreal(workspace / "boreal")
         content["versions"] = machine.describe_versions(engine)
         try:
             require_space(directory, 0, limits.reserve_bytes)

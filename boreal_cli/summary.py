@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager
 
 import click
 
-from boreal.engines import MYSQL
+from boreal.engines import MYSQL, majors
 from boreal.engines.postgres.installation import client_program
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.names import DATABASES
@@ -87,8 +87,9 @@ def _clients(config: ClusterConfig, where: str) -> tuple[tuple[str, str], ...]:
             ("mysql", f"boreal mysql{where}"),
             ("dump", f"boreal mysqldump{where} {DATABASES[MYSQL]} > FILE"),
         )
+    psql = client_program("psql", majors.numbered(config.major))
     return (
-        ("psql", f"{shlex.quote(str(client_program('psql')))} '{config.dsn}'"),
+        ("psql", f"{shlex.quote(str(psql))} '{config.dsn}'"),
         ("", f"boreal psql{where}"),
         ("dump", f"boreal pg_dump{where} > FILE   (also pg_restore and pgbench)"),
     )

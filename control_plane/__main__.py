@@ -9,6 +9,7 @@ from pathlib import Path
 import click
 import uvloop
 
+from boreal.engines import majors
 from boreal.engines.versions import chosen_aurora_version, chosen_build, chosen_major
 from boreal.errors import BadUsage, BorealError
 from boreal.model.capacity import CapacityRange
@@ -95,7 +96,7 @@ def _first_range(text: str, runtime: Runtime) -> CapacityRange:
     metavar="MAJOR",
     default="",
     help="The first cluster's major version of PostgreSQL, fixed at the first start.  "
-    "[default: 16]",
+    f"[default: {majors.DEFAULT.number}]",
 )
 @click.option(
     "--like-aurora/--no-like-aurora",

@@ -110,7 +110,7 @@ class ControlConfig:
     region: str | None = None
     """The region's name; None for the stored one, or the default in a new store."""
     major: int = 0
-    """The `ClusterSpec.major` of the first cluster of a new store; 0 for the default."""
+    """The `ClusterSpec.major` of the first cluster of a new store."""
     build: str = ""
     """The engine build that the first cluster asks for; empty for the default."""
     aurora_version: str = ""

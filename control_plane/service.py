@@ -12,6 +12,7 @@ from grpc import aio
 from boreal.client.blue_green import replicating_id
 from boreal.client.upgrades import is_major
 from boreal.engines import POSTGRES, lookup
+from boreal.engines.versions import chosen_major
 from boreal.errors import BadUsage
 from boreal.model.endpoint_addresses import endpoint_addresses
 from boreal.model.host_names import HostNames
@@ -112,6 +113,8 @@ class ControlService(control_pb2_grpc.ControlServicer):
             spec.origin.CopyFrom(origin)
         elif request.source or request.lsn or request.unix_us or request.snapshot:
             raise BadUsage("an empty cluster begins as no other one")
+        else:
+            spec.major = chosen_major(spec.engine, None)
         state = (await self._catalog_service.Create(spec)).state
         return control_pb2.CreateClusterResponse(volume_id=state.volume_id, lsn=state.origin_lsn)
 

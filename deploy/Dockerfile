@@ -72,14 +72,16 @@ FROM dependencies AS engines
 COPY boreal/ boreal/
 ARG BOREAL_CONDA_CHANNEL
 # They are downloaded to their final place, because conda writes that path into their files.
+# New clusters run PostgreSQL 17, and those of earlier releases need 16.
 RUN set -eu; \
-    for engine in postgresql mysql; do \
+    for engine in postgresql postgresql-17 mysql; do \
         if [ -d /wheels/$engine ]; then cp -a /wheels/$engine /opt/boreal/; fi; \
     done; \
-    /opt/boreal/bin/python3 -m boreal.engines.postgres.installation /opt/boreal/postgresql; \
+    /opt/boreal/bin/python3 -m boreal.engines.postgres.installation /opt/boreal/postgresql 16; \
+    /opt/boreal/bin/python3 -m boreal.engines.postgres.installation /opt/boreal/postgresql-17 17; \
     /opt/boreal/bin/python3 -m boreal.engines.mysql.installation /opt/boreal/mysql; \
     mkdir /engines; \
-    mv /opt/boreal/postgresql /opt/boreal/mysql /engines; \
+    mv /opt/boreal/postgresql /opt/boreal/postgresql-17 /opt/boreal/mysql /engines; \
     python3 prune.py engines /engines; \
     hardlink --quiet --ignore-time /engines
 
@@ -127,9 +129,9 @@ RUN set -eu; \
     python3 -m compileall -q -j 0 /opt/boreal/lib; \
     /opt/boreal/bin/python3 -c 'from pathlib import Path; \
 from boreal.engines.postgres.binaries import find_binaries; \
-from boreal.engines.majors import MAJORS; \
+from boreal.engines.majors import DEFAULT, MAJORS; \
 from compute_node.engines.postgres import extension, shim; \
-engine = Path("/opt/boreal/engine"); find_binaries(engine); \
+engine = Path("/opt/boreal/engine"); find_binaries(engine); find_binaries(engine, DEFAULT.bundled); \
 [(shim.install(engine, each), extension.install(engine, each)) for each in MAJORS.values()]; \
 from compute_node.engines.mysql import plugin, shim; \
 shim.install(engine); plugin.install(engine)'; \

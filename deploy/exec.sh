@@ -47,7 +47,7 @@ exec docker exec --interactive --tty=$terminal "$container" sh -ec '
     PGHOST="$host" PGPORT="$port" PGUSER=boreal PGDATABASE=postgres PGPASSWORD="$password" \
     MYSQL_HOST="$host" MYSQL_TCP_PORT="$port" MYSQL_PWD="$password" \
     no_proxy="$direct" NO_PROXY="$direct" \
-    PATH="$PATH:/opt/boreal/postgresql/bin:/opt/boreal/mysql/bin"
+    PATH="$PATH:/opt/boreal/postgresql-17/bin:/opt/boreal/mysql/bin"
   if [ "$1" = aws ]; then # in us-east-1, `aws rds` would ignore AWS_ENDPOINT_URL
     shift
     set -- aws --endpoint-url "$AWS_ENDPOINT_URL" "$@"

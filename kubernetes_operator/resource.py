@@ -108,8 +108,10 @@ class Resource:
         entry = ClusterSpec(
             name=self.name, owner=self.owner, engine=self.body["spec"].get("engine")
         )
-        entry.major = chosen_major(entry.engine, self.body["spec"].get("engineVersion"))
-        ask_for_build(entry, self.body["spec"].get("engineVersion"))
+        version = self.body["spec"].get("engineVersion")
+        if version or not self.body["spec"].get("from"):  # else it has its origin's
+            entry.major = chosen_major(entry.engine, version)
+        ask_for_build(entry, version)
         if "likeAurora" in self.body["spec"]:
             entry.like_aurora = self.body["spec"]["likeAurora"]
         if origin := self.body["spec"].get("from"):

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any, Final, Protocol
 
 from aws_api.wire.errors import AwsError
+from boreal.engines.versions import chosen_major
 from boreal.errors import Refused
 
 IMMEDIATE: Final = "immediate"
@@ -106,7 +107,7 @@ class Engine:
     @property
     def default_version(self) -> str:
         """The engine version of a cluster whose request names none."""
-        return self.family_in_catalog(0).versions[-1]
+        return self.family_in_catalog(chosen_major(self.catalog_name, None)).versions[-1]
 
     def family_in_catalog(self, major: int) -> Family:
         """The newest family whose clusters have this `ClusterSpec.major`."""

@@ -96,7 +96,7 @@ class PostgresParameters:
     """The PostgreSQL installation to use, unless the operator has chosen another default build for
     `major`.
     """
-    major: majors.Major = majors.DEFAULT
+    major: majors.Major = majors.ORIGINAL
 
     def check(self, stored: Mapping[str, str], chosen: Mapping[str, str]) -> None:
         """Raise BadUsage if a group with the `stored` values cannot take the `chosen` ones.

@@ -16,6 +16,7 @@ from bench.regions import role_changes, throughput, visibility
 from bench.regions.fleets import Setup
 from bench.workspace import make_workspace, require_disk
 from boreal.engines import MYSQL
+from boreal.engines.majors import DEFAULT
 from boreal.engines.mysql.binaries import find_binaries as find_mysql
 from boreal.engines.postgres.binaries import find_binaries
 
@@ -30,7 +31,11 @@ _POSITIVE = click.IntRange(1)
 def _metadata(setup: Setup) -> dict[str, object]:
     require_disk(setup.directory)
     with make_workspace(setup.directory) as workspace:
-        binaries = find_mysql(workspace) if setup.engine == MYSQL else find_binaries(workspace)
+        binaries = (
+            find_mysql(workspace)
+            if setup.engine == MYSQL
+            else find_binaries(workspace, DEFAULT.bundled)
+        )
         return {
             "date": datetime.now(UTC).isoformat(timespec="seconds"),
             "machine": machine.describe_machine(setup.directory),

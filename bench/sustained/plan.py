@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from boreal.engines import MYSQL, POSTGRES
+from boreal.engines import MYSQL, POSTGRES, majors
 from boreal.errors import BadUsage
 
 SCALE_BYTES = 15 * 2**20
@@ -103,8 +103,8 @@ class SustainedPlan:
     steps: tuple[Step, ...]
     stock: bool = True
     """Whether the baseline is measured too."""
-    major: int = 0
-    """PostgreSQL's major version; 0 for the default."""
+    major: int = majors.stored(majors.DEFAULT)
+    """PostgreSQL's major version, as in `ClusterSpec.major`."""
 
     @property
     def measures_io(self) -> bool:

@@ -30,7 +30,6 @@ from boreal.engines import MYSQL, POSTGRES, majors
 from boreal.engines.mysql.binaries import MysqlBinaries
 from boreal.engines.mysql.binaries import find_binaries as find_mysql
 from boreal.engines.postgres.binaries import find_binaries as find_postgres
-from boreal.engines.postgres.installation import BUNDLED
 from boreal.errors import BorealError, ProcessFailed
 from boreal.quorum import SIX_WAY
 from lab.sessions import SqlError, connect, retrying
@@ -81,7 +80,7 @@ class _Run:
         self._path = results / f"sustained-{plan.engine}-{date:%Y%m%d-%H%M%S}.json"
         self._results: dict[Step, dict[str, Measured]] = {}
         self._failure: str | None = None
-        build = majors.numbered(plan.major).bundled if plan.major else BUNDLED
+        build = majors.numbered(plan.major).bundled
         self._binaries = (
             find_mysql(workspace) if plan.engine == MYSQL else find_postgres(workspace, build)
         )

@@ -14,7 +14,7 @@ from bench.accounting import Kind, Tree, standby_kind
 from bench.load import Target
 from bench.sustained.plan import SustainedPlan
 from bench.systems import Boreal
-from boreal.engines import MYSQL, POSTGRES
+from boreal.engines import MYSQL, POSTGRES, majors
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import ProcessFailed
 from boreal.names import is_storage_node
@@ -66,7 +66,8 @@ class BorealContender:
     def __init__(self, plan: SustainedPlan, directory: Path, *, encrypted: bool = False) -> None:
         self._engine = engine = plan.engine
         retention = [] if plan.measures_io else [_RETENTION[engine]]
-        version = [f"--engine-version={plan.major}"] if plan.major else []
+        major = majors.numbered(plan.major).number
+        version = [f"--engine-version={major}"] if engine == POSTGRES else []
         prewarm = cold.NO_PREWARM if plan.is_encrypted and engine == POSTGRES else ()
         key = ["--encrypt"] if encrypted else []
         self._boreal = Boreal(

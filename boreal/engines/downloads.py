@@ -7,6 +7,7 @@ import platform
 import sys
 from pathlib import Path
 
+from boreal.engines import POSTGRES, majors
 from boreal.engines.versions import is_version, release_of
 
 
@@ -18,10 +19,12 @@ def image_home(engine: str, version: str) -> Path:
 
 
 def image_versions(engine: str) -> list[str]:
-    """The versions of an engine that the container image has besides the bundled one,
-    oldest first.
+    """The versions of an engine that the container image has besides the one named `bundled`,
+    oldest first. Every image has the default PostgreSQL.
     """
-    names = (each.name for each in image_builds().glob(f"{engine}/*"))
+    names = {each.name for each in image_builds().glob(f"{engine}/*")}
+    if engine == POSTGRES:
+        names.add(majors.DEFAULT.bundled)
     return sorted(filter(is_version, names), key=release_of)
 
 

@@ -130,8 +130,12 @@ MAJORS: Final = {
         ),
     )
 }
-DEFAULT: Final = MAJORS[16]
-"""The default major version, for a cluster or request that names none."""
+DEFAULT: Final = MAJORS[17]
+"""The major version of a new, empty cluster whose user names none."""
+ORIGINAL: Final = MAJORS[16]
+"""The only major version of Boreal's first releases. Stored data leaves it unnamed, so this never
+changes: a major of 0 and the installation `bundled` stand for it.
+"""
 WAL_MAGICS: Final = frozenset(each.wal_magic for each in MAJORS.values())
 LISTED: Final = f"{', '.join(map(str, [*MAJORS][:-1]))} and {max(MAJORS)}"
 """The supported major versions, as text for messages."""
@@ -145,22 +149,18 @@ version 16 would refuse the name.
 
 
 def numbered(number: int) -> Major:
-    """Look up a major version by number; 0 means the default. Raises BadUsage if it is
-    unsupported.
-    """
+    """Look up a major version by number; 0 means 16. Raises BadUsage if it is unsupported."""
     if number and number not in MAJORS:
         raise BadUsage(
             f"Boreal runs PostgreSQL {LISTED}, and not {number}: its storage nodes replay the WAL "
             "themselves, and that format changes between major versions"
         )
-    return MAJORS.get(number, DEFAULT)
+    return MAJORS.get(number, ORIGINAL)
 
 
 def stored(major: Major) -> int:
-    """The value that stands for a major in `ClusterSpec.major`: 0 for the default, as in earlier
-    releases.
-    """
-    return 0 if major is DEFAULT else major.number
+    """The value that stands for a major in `ClusterSpec.major`: 0 for 16, else its number."""
+    return 0 if major is ORIGINAL else major.number
 
 
 def of_version(version: str) -> Major:

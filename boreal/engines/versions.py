@@ -112,10 +112,12 @@ def check_tested(engine: str, version: str) -> None:
 
 
 def chosen_major(engine: str | None, version: str | None) -> int:
-    """The `ClusterSpec.major` for a user's --engine-version, which may be empty. Raises
-    BadUsage.
+    """The `ClusterSpec.major` for a user's --engine-version, or that of a new, empty cluster if it
+    is empty. Raises BadUsage.
     """
-    if not version or chosen_aurora_version(engine, version):
+    if not version:
+        return 0 if engine == MYSQL else majors.stored(majors.DEFAULT)
+    if chosen_aurora_version(engine, version):
         return 0
     if not is_version(version) or (engine == MYSQL and version.endswith(POSTGIS)):
         newest = majors.MAJORS[max(majors.MAJORS)]

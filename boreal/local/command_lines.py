@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from boreal.engines import POSTGRES, majors
 from boreal.errors import BadUsage
 from boreal.local import init_progress, proxy_list
 from boreal.local.aws import NAME as AWS
@@ -117,6 +118,8 @@ def ports_of(config: ClusterConfig, name: str) -> tuple[int, ...]:
 
 
 def _engine_version(config: ClusterConfig) -> str | None:
+    if config.engine == POSTGRES:
+        return str(majors.numbered(config.major).number)
     version = config.aurora_version
     return aurora_versions.engine_version(version) if version else None
 
@@ -133,7 +136,7 @@ def _control_options(config: ClusterConfig) -> tuple[str, ...]:
         f"--metrics-port={config.fleet.control_metrics_port}",
         f"--launch={config.data_dir}",
         f"--engine={config.engine}",
-        *_option("engine-version", config.major or _engine_version(config)),
+        *_option("engine-version", _engine_version(config)),
         "--like-aurora" if config.like_aurora else "--no-like-aurora",
         *((f"--region={config.fleet.region}",) if config.fleet.region != DEFAULT_REGION else ()),
         *((f"--secondary-of={config.fleet.secondary_of}",) if config.fleet.secondary_of else ()),

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from boreal.engines import MYSQL, POSTGRES
+from boreal.engines import MYSQL, POSTGRES, majors
 from boreal.engines.downloads import image_builds, image_home
 from boreal.engines.mysql import installation as mysql
 from boreal.engines.postgres import build_choices
@@ -20,8 +20,8 @@ from boreal.system.cached_files import ensure_link
 
 
 def download(version: str, builds: Path, *, allow_untested: bool) -> Path | None:
-    """Download a build into `builds` unless it is there, and return its directory; None for the
-    bundled version. Raises BadUsage.
+    """Download a build into `builds` unless it is there, and return its directory; None for a
+    version that every image has. Raises BadUsage.
     """
     if not is_version(version):
         raise BadUsage(f"{version!r} is no version such as 16.13; separate versions by spaces")
@@ -29,7 +29,7 @@ def download(version: str, builds: Path, *, allow_untested: bool) -> Path | None
     check_major(engine, version, exact=True)
     if not allow_untested:
         check_tested(engine, version)
-    if version == BUNDLED_VERSIONS[engine]:
+    if version in {BUNDLED_VERSIONS[engine], majors.DEFAULT.bundled}:
         return None
     home = builds / engine / version
     (mysql if engine == MYSQL else postgres).download(home, version)

@@ -33,16 +33,7 @@ from boreal.operations.up_options import UpOptions
 from boreal.system import libraries
 from boreal.system.accounts import Account
 
-_LIBRARIES = (
-    "native",
-    "redo",
-    "append",
-    "shim_16",
-    "module_16",
-    "innodb",
-    "mysql_shim",
-    "mysql_plugin",
-)
+_LIBRARIES = ("native", "redo", "append", "innodb", "mysql_shim", "mysql_plugin")
 
 
 def engine_of(asked: str | None, before: ClusterConfig | None) -> str:
@@ -75,7 +66,11 @@ def major_of(options: UpOptions, before: ClusterConfig | None) -> int:
             f"use `boreal create NAME --engine-version {options.engine_version}`, or `boreal "
             "upgrade --allow-major-version-upgrade`"
         )
-    return fixed.major if fixed else asked
+    if fixed:
+        return fixed.major
+    if not options.engine_version and options.postgres not in {None, "", builds.BUNDLED}:
+        return majors.stored(majors.ORIGINAL)  # that option names an installation of it
+    return asked
 
 
 def aurora_version_of(options: UpOptions, engine: str, before: ClusterConfig | None) -> str:
@@ -145,7 +140,7 @@ def first_postgres(options: UpOptions, before: ClusterConfig | None) -> str:
     else:
         default = build_choices.default_source(options.data_dir / ENGINE, major)
         own = chosen_build(options.engine_version) or default
-    return own or (postgres_of(options, before) if major is majors.DEFAULT else major.bundled)
+    return own or (postgres_of(options, before) if major is majors.ORIGINAL else major.bundled)
 
 
 def _working_build(config: ClusterConfig) -> str:
@@ -172,11 +167,11 @@ def postgres_of(options: UpOptions, before: ClusterConfig | None) -> str:
         version = (
             chosen if is_version(chosen) else postgres_installation.locate(Path(chosen)).version
         )
-        if release_of(version)[0] in majors.MAJORS.keys() - {majors.DEFAULT.number}:
+        if release_of(version)[0] in majors.MAJORS.keys() - {majors.ORIGINAL.number}:
             raise BadUsage(
-                f"--postgres names the fleet's PostgreSQL {majors.DEFAULT.number}, and this is "
-                f"{version}. Use --engine-version {release_of(version)[0]}; `boreal engines add` "
-                "and `boreal upgrade --to` then move a cluster to your own build"
+                f"--postgres names the fleet's PostgreSQL {majors.ORIGINAL.number}, and this is "
+                f"{version}. Use --engine-version {release_of(version)[0]}, and name your own "
+                f"build in ${build_choices.DEFAULTS_VARIABLE}"
             )
     return chosen
 
@@ -188,7 +183,7 @@ def check_replacement(first: ClusterConfig, postgres: str) -> None:
     engine_dir = first.fleet.engine_dir
     users: dict[str, str] = {}
     for config in (first, *map(cluster.load, cluster.others(first.fleet.directory))):
-        if config.engine == POSTGRES and majors.numbered(config.major) is majors.DEFAULT:
+        if config.engine == POSTGRES and majors.numbered(config.major) is majors.ORIGINAL:
             for source in [each.build for each in config.compute] or [""]:
                 users.setdefault(source or first.fleet.postgres, config.name or FIRST)
     for source, name in users.items():
@@ -222,5 +217,7 @@ def check_prerequisites(engine: str, installation: str, engine_dir: Path) -> Non
     if engine == MYSQL:
         mysql_installation.obtain(installation)
     else:
-        postgres_installation.obtain(installation, engine_dir)
+        major = postgres_installation.obtain(installation, engine_dir).major
+        for name in ("shim", "module"):
+            libraries.path(f"boreal_{name}_{major.number}")
         locales.environment()

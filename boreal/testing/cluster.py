@@ -52,7 +52,7 @@ class Cluster:
         secondary_of: Cluster | None = None,
     ) -> None:
         """Describe the cluster; it starts on entering the `with` block. `engine` is "postgres", the
-        default, or "mysql". PostgreSQL's `engine_version` is "16", the default, "17", "18" or a
+        default, or "mysql". PostgreSQL's `engine_version` is "17", the default, "16", "18" or a
         build such as "18.6+postgis". MySQL's is "8.4", the default, "3" or a release of Aurora such
         as "3.08.2". The default `locale` is Aurora's, "en_US.UTF-8". `settings` are the
         server's. With a `capacity` such as "0.5:16" its instances are serverless. The cluster has

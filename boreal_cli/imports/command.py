@@ -113,7 +113,7 @@ class Command:
             port=port,
             pause_after_s=pause_after_s,
             capacity=capacity,
-            major=major,
+            major=major if source.engine == POSTGRES else 0,
             aurora_version=aurora_version,
             like_aurora=like_aurora,
             encrypt=encrypt,

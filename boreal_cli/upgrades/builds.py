@@ -95,9 +95,11 @@ def to_json(
 
     `chosen` has the source of each major version's chosen default build.
     """
-    defaults = {each.engine: each for each in reversed(listing.builds)}
-    if majors.DEFAULT.number in chosen:
-        defaults.pop(POSTGRES, None)
+    first = {each.engine: each for each in reversed(listing.builds)}
+    sources = {majors.DEFAULT.number: majors.DEFAULT.bundled}
+    if original := first.pop(POSTGRES, None):
+        sources[majors.ORIGINAL.number] = original.source
+    defaults = {*(sources | dict(chosen)).values(), *(each.source for each in first.values())}
     specs = [each.spec for each in listing.entries]
     # A cluster keeps its build when the fleet's default changes with a newer Boreal.
     rows = [*listing.builds]
@@ -109,7 +111,7 @@ def to_json(
             "engine": build.engine,
             "version": build.version,
             "source": build.source,
-            "default": build == defaults.get(build.engine) or build.source in chosen.values(),
+            "default": build.source in defaults,
             "clusters": [spec.name for spec in specs if spec.build == build],
         }
         for build in rows

@@ -342,6 +342,8 @@ class Catalog:
             spec.origin.lsn = summary.lsn
         if given is not None:
             spec.MergeFrom(given)
+        if entry.service.state.current.volume:
+            spec.major = 0  # releases without specs ran only PostgreSQL 16
         entry.service.state.save_spec(_encode(spec))
         entry.spec = spec
 

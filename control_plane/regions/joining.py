@@ -5,7 +5,6 @@ from __future__ import annotations
 from copy import deepcopy
 from dataclasses import replace
 
-from boreal.engines import majors
 from boreal.errors import BadUsage, MalformedRequest, NotNow
 from boreal.model.identifiers import ask_for_aurora_version, aurora_version_of
 from boreal.model.password_salt import complete_salt, salt_of
@@ -15,6 +14,7 @@ from boreal.rpc.generated.catalog_pb2 import CatalogQuery, ClusterSpec
 from boreal.rpc.generated.region_messages_pb2 import Join, Joined, RegionRequest
 from control_plane import wire
 from control_plane.catalog.store import Catalog
+from control_plane.catalog.upgrades.choice import follow_fleet
 from control_plane.catalog.validation import inherited_mode
 from control_plane.cluster.events import EventKind
 from control_plane.cluster.membership import Stage
@@ -118,12 +118,6 @@ class Joining:
     def _check_joinable(self, record: regions_pb2.GlobalCluster, spec: ClusterSpec) -> None:
         region, linked = self._place_in(record)
         records.check_joinable(record, region, spec.engine, linked)
-        if spec.major != record.major:  # a fleet's first cluster has its major from the start
-            number = majors.numbered(record.major).number
-            raise BadUsage(
-                f"{display_name(record)} runs PostgreSQL {number}, and {spec.name} another major "
-                f"version. Create this region again with BOREAL_ENGINE_VERSION={number}"
-            )
         if spec.like_aurora and not record.like_aurora:
             raise BadUsage(
                 f"the primary of {display_name(record)} is not like Aurora, and a secondary has "
@@ -147,6 +141,12 @@ class Joining:
             raise NotNow(f"it waits for a link to the region of {name}; see `boreal global link`")
         record = (await self._directory.find(name)).record
         self._check_joinable(record, entry.spec)
+        if entry.spec.major != record.major:  # a fleet's first cluster precedes its link
+            spec = deepcopy(entry.spec)
+            spec.major = record.major
+            spec.ClearField("build")
+            follow_fleet(spec, self._runtime.builds.default_for(spec))
+            entry.save(spec)
         region, linked = self._place_in(record)
         join = Join(
             global_uid=record.uid,

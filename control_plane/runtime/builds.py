@@ -58,7 +58,7 @@ class Builds:
     @property
     def targets(self) -> Sequence[EngineBuild]:
         """The builds that an upgrade can name: the known ones, and downloadable later majors."""
-        later = (bundled_build(each) for each in majors.MAJORS if each > majors.DEFAULT.number)
+        later = (bundled_build(each) for each in majors.MAJORS if each > majors.ORIGINAL.number)
         return [*self.known, *(x for x in later if not (self.in_image or x in self.known))]
 
     def default(self, engine: str) -> Default | None:  # noqa: ARG002
@@ -68,7 +68,7 @@ class Builds:
     def default_for(self, spec: ClusterSpec) -> Default | None:
         """Return the build that a new cluster with this spec gets, or None.
 
-        The fleet's installation is of the default major version, so others get a bundled build.
+        The fleet's installation is a PostgreSQL 16, so other major versions get a bundled build.
         """
         default = self.default(spec.engine)
         if default and not spec.build.version and (chosen := self._chosen_for(spec)):

@@ -11,7 +11,7 @@ from typing import Final
 
 from google.protobuf import json_format
 
-from boreal.engines import MYSQL, POSTGRES
+from boreal.engines import MYSQL, POSTGRES, majors
 from boreal.engines.versions import check_tested
 from boreal.errors import BadUsage, BorealError
 from boreal.local import builds
@@ -20,9 +20,10 @@ from boreal.local.fleet import ENGINE
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import EngineBuild
 from boreal.system.files import make_public_directory, write_atomic
-from control_plane.runtime.builds import Builds, Default
+from control_plane.runtime.builds import Builds, Default, bundled_build
 
 _MOST_ADDED: Final = 50
+_OF_DEFAULT_MAJOR: Final = bundled_build(majors.DEFAULT.number)
 
 _log = logs.Log()
 
@@ -43,7 +44,8 @@ class LocalBuilds(Builds):
     def known(self) -> Sequence[EngineBuild]:
         """The default builds, followed by those that users have added."""
         defaults = (each.build for each in self._defaults.values() if each.build.version)
-        return [*defaults, *(each for each in self._added if not self._is_default(each))]
+        added = (x for x in self._added if not (self._is_default(x) or x == _OF_DEFAULT_MAJOR))
+        return [*defaults, _OF_DEFAULT_MAJOR, *added]
 
     def default(self, engine: str) -> Default | None:
         """Return the engine's default build, as `refresh` found it; None before that."""
@@ -87,6 +89,8 @@ class LocalBuilds(Builds):
             raise BadUsage(
                 f"{build.source} is the default build; `boreal up --{build.engine}` changes that"
             )
+        if build == _OF_DEFAULT_MAJOR:
+            raise BadUsage(f"{build.source} comes with Boreal; only added builds can be removed")
         builds.forget_choices(build, self._engine_dir)
         self._save([each for each in self._added if each != build])
 

@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+from boreal.engines.majors import DEFAULT
 from boreal.engines.mysql import installation as mysql
 from boreal.engines.postgres import installation as postgres
 from tests.deploy.bare_host import search_path
@@ -62,7 +63,11 @@ def built_image(*, compiling: bool) -> Iterator[str]:
 @contextmanager
 def _downloads() -> Iterator[None]:
     """Fill deploy/wheels, so that the build needs no network. What it lacked is removed again."""
-    engines = {"postgresql": postgres.bundled(), "mysql": mysql.obtain(mysql.BUNDLED)}
+    engines = {
+        "postgresql": postgres.bundled(),
+        "postgresql-17": postgres.of_version(DEFAULT.bundled),
+        "mysql": mysql.obtain(mysql.BUNDLED),
+    }
     with ExitStack() as added:
         for name, cached in engines.items():
             if not (_WHEELS / name).exists():

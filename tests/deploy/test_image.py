@@ -52,7 +52,7 @@ def test_every_binary_finds_its_libraries(image):
 def test_the_engines_clients_run(image):
     postgres = "psql,pg_dump,pg_dumpall,pg_restore,pgbench"
     script = f"""
-        for each in /opt/boreal/{{postgresql/bin/{{{postgres}}},mysql/bin/{{mysql,mysqldump}}}}; do
+        for each in /opt/boreal/{{postgresql{{,-17}}/bin/{{{postgres}}},mysql/bin/{{mysql,mysqldump}}}}; do
             $each --version
         done
         /opt/boreal/mysql/bin/mysql_tzinfo_to_sql /opt/boreal/postgresql/share/zoneinfo/UTC UTC

@@ -197,7 +197,7 @@ class LocalCluster:
     @property
     def engine(self) -> PostgresBinaries:
         """The PostgreSQL it runs."""
-        return find_binaries(self.config.fleet.engine_dir, self.config.fleet.postgres)
+        return find_binaries(self.config.fleet.engine_dir, self.config.installation)
 
     def pid(self, name: str) -> int:
         """The pid of a process of the cluster."""

@@ -2,7 +2,8 @@
 
 import pytest
 
-from boreal.engines.postgres.installation import bundled
+from boreal.engines.majors import DEFAULT
+from boreal.engines.postgres.installation import bundled, of_version
 from tests.kubernetes import kind
 from tests.kubernetes.installation import installation
 
@@ -10,6 +11,7 @@ from tests.kubernetes.installation import installation
 @pytest.fixture(scope="package")
 def installed():
     bundled()  # a pod resolves no outside names, so it cannot download
+    of_version(DEFAULT.bundled)
     with installation() as made:
         made.install()
         try:

@@ -17,7 +17,7 @@ from typing import Any
 
 import psycopg
 
-from boreal.engines.majors import DEFAULT, Major
+from boreal.engines.majors import ORIGINAL, Major
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.types import InstanceName
 from compute_node.config import ADMIN, ComputeConfig
@@ -92,13 +92,13 @@ class PreparedPostgres(StockPostgres):
 
 @contextmanager
 def prepared_postgres(
-    settings: Mapping[str, str] | None = None, major: Major = DEFAULT
+    settings: Mapping[str, str] | None = None, major: Major = ORIGINAL
 ) -> Iterator[PreparedPostgres]:
     """Run one with these settings on top of the defaults; stop and remove it after."""
     home = Path(tempfile.mkdtemp(prefix="boreal-pg-"))
     try:
         home.chmod(0o755)
-        engine = laid_out() if major == DEFAULT else laid_out(major.bundled)
+        engine = laid_out() if major == ORIGINAL else laid_out(major.bundled)
         engine.account.own(home)
         library = extension.install(home / "engine", major)
         preloaded = {"shared_preload_libraries": f'"{library}"', **major.settings}

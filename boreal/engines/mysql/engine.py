@@ -6,14 +6,14 @@ from functools import cached_property
 
 from boreal.engines import MYSQL
 from boreal.engines.interface import Engine, LogFormat, PageFormat, Redo, SettingRules
-from boreal.engines.majors import DEFAULT
+from boreal.engines.majors import ORIGINAL
 
 
 class MysqlEngine:
     """MySQL's implementation of `Engine`. Each member is imported on first use."""
 
     name = MYSQL
-    wal_magic = DEFAULT.wal_magic
+    wal_magic = ORIGINAL.wal_magic
 
     @cached_property
     def log(self) -> LogFormat:

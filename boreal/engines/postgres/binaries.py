@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from boreal.engines import locales
-from boreal.engines.majors import DEFAULT, Major
+from boreal.engines.majors import ORIGINAL, Major
 from boreal.engines.postgres import aws_extensions
 from boreal.engines.postgres.build_choices import allowed_extensions
 from boreal.engines.postgres.installation import (
@@ -52,7 +52,7 @@ class PostgresBinaries:
     """The installation's directory, or `BUNDLED`."""
     version: str = ""
     """The server's version, for example 16.14, with the packager's suffix."""
-    major: Major = DEFAULT
+    major: Major = ORIGINAL
     extensions: tuple[str, ...] = ()
     """The names of the available extensions."""
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import cached_property
 
 from boreal.engines.interface import Engine, LogFormat, PageFormat, Redo, SettingRules
-from boreal.engines.majors import DEFAULT, MAJORS, Major
+from boreal.engines.majors import MAJORS, ORIGINAL, Major
 
 
 class PostgresEngine:
@@ -46,4 +46,4 @@ class PostgresEngine:
 
 
 ENGINES: dict[str, Engine] = {each.volume_engine: PostgresEngine(each) for each in MAJORS.values()}
-ENGINE = ENGINES[DEFAULT.volume_engine]
+ENGINE = ENGINES[ORIGINAL.volume_engine]

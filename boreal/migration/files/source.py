@@ -10,7 +10,7 @@ from typing import Protocol
 
 from boreal.client.control import Place
 from boreal.engines import MYSQL
-from boreal.engines.majors import DEFAULT, Major
+from boreal.engines.majors import ORIGINAL, Major
 from boreal.migration.files import unpack
 from boreal.migration.files.base_backup import BaseBackup, unpack_tars
 from boreal.migration.files.mysql_dump import MysqlDump
@@ -33,7 +33,7 @@ class FileSource:
     What `check` unpacks or starts lasts until `copy` or this process has ended.
     """
 
-    def __init__(self, path: Path, place: Place, engine: str = "", major: Major = DEFAULT) -> None:
+    def __init__(self, path: Path, place: Place, engine: str = "", major: Major = ORIGINAL) -> None:
         self._path, self._place, self._major = path.absolute(), place, major
         self._kind = recognize(self._path, engine=engine)
         self._temporary = ExitStack()

@@ -32,7 +32,7 @@ class Capabilities:
     """The names of the extensions that the master user may create."""
     icu: bool
     is_local: bool
-    major: majors.Major = majors.DEFAULT
+    major: majors.Major = majors.ORIGINAL
 
     @classmethod
     def of(cls, place: Place, major: majors.Major) -> Self:

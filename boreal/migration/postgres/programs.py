@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from boreal.engines.downloads import cached_download
-from boreal.engines.majors import MAJORS
+from boreal.engines.majors import MAJORS, ORIGINAL
 from boreal.engines.postgres.installation import MAJOR_VERSION, SYSTEM, client_program, of_version
 
 
@@ -29,4 +29,6 @@ def home_of(major: int) -> Path:
 
 def client_for(name: str, major: int) -> Path:
     """A pg_dump or pg_restore that is new enough for that major version."""
-    return client_program(name) if major <= MAJOR_VERSION else home_of(major) / "bin" / name
+    if major <= MAJOR_VERSION:
+        return client_program(name, ORIGINAL)
+    return home_of(major) / "bin" / name

@@ -585,8 +585,8 @@ class ClusterSpec(_message.Message):
     fills it in.
     """
     major: _builtins.int
-    """PostgreSQL's major version, filled in likewise. The default, 16, is stored as 0. Only a major
-    upgrade or a blue/green switchover changes it.
+    """PostgreSQL's major version; 16 is stored as 0. A new one with 0 gets that of its source, if it
+    has one. Only a major upgrade or a blue/green switchover changes it.
     """
     locale: _builtins.str
     """of an empty database of PostgreSQL; empty: C.UTF-8"""

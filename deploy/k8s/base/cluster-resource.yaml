@@ -49,7 +49,7 @@ spec:
                 engineVersion:
                   description: >-
                     PostgreSQL's major version. Without it, that of the source or the backup, or
-                    else 16. A value such as 18.6+postgis names a build. The image must have it.
+                    else 17. A value such as 18.6+postgis names a build. The image must have it.
                   type: string
                   pattern: '^(16|17|18)(\.[0-9]{1,4}\+postgis)?$'
                   maxLength: 16

@@ -82,7 +82,7 @@ def channel(tmp_path, monkeypatch):
 @pytest.fixture
 def empty_cache(tmp_path, monkeypatch, use_cache):
     """No download yet, and a channel that has no index."""
-    monkeypatch.setattr(installation, "_PREINSTALLED", ())
+    monkeypatch.setattr(installation, "_PREINSTALLED", {})
     use_cache(tmp_path / "cache")
     monkeypatch.setenv(conda.CHANNEL_VARIABLE, (tmp_path / "nowhere").as_uri())
     return tmp_path / "cache" / "boreal"

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from boreal.engines.majors import DEFAULT, MAJORS
+from boreal.engines.majors import MAJORS, ORIGINAL
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.postgres.defaults import defaults_of
 from boreal.engines.postgres.settings import CONNECTION_LIMIT
@@ -51,21 +51,21 @@ def test_max_connections_follows_the_instance_class_up_to_the_machines_memory(
 ):
     monkeypatch.setattr(sizing, "memory_limit_bytes", lambda: machine_mib << 20)
     write_size(config.data_dir, size_of_class(instance_class))
-    assert sizing.sized_defaults(config, DEFAULT, None, chosen) == {"max_connections": connections}
-    auroras = sizing.sized_defaults(replace(config, like_aurora=True), DEFAULT, None, chosen)
+    assert sizing.sized_defaults(config, ORIGINAL, None, chosen) == {"max_connections": connections}
+    auroras = sizing.sized_defaults(replace(config, like_aurora=True), ORIGINAL, None, chosen)
     assert (auroras["max_connections"], auroras[CONNECTION_LIMIT]) == (connections, connections)
 
 
 def test_without_an_instance_class_defaults_use_the_machine_only_in_aurora_mode(config):
-    assert sizing.sized_defaults(config, DEFAULT, None, {}) == {}
+    assert sizing.sized_defaults(config, ORIGINAL, None, {}) == {}
     assert "max_connections" in sizing.sized_defaults(
-        replace(config, like_aurora=True), DEFAULT, None, {}
+        replace(config, like_aurora=True), ORIGINAL, None, {}
     )
 
 
 def test_auroras_formulas_give_positive_values_on_the_smallest_instance(config):
     write_size(config.data_dir, Size(cpus=0.05, memory_mib=128))
-    values = sizing.sized_defaults(replace(config, like_aurora=True), DEFAULT, None, {})
+    values = sizing.sized_defaults(replace(config, like_aurora=True), ORIGINAL, None, {})
     assert all(int(value) > 0 for value in values.values())
 
 

@@ -11,7 +11,7 @@ import struct
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from boreal.engines.majors import DEFAULT, Major
+from boreal.engines.majors import ORIGINAL, Major
 from boreal.engines.postgres.pages.layout import is_zero
 from boreal.engines.postgres.redo import Step, brin, btree, generic, gin, gist, native, seq, spgist
 from boreal.engines.postgres.redo import hash as hash_index
@@ -77,7 +77,7 @@ class RmgrRedo:
     redo.
     """
 
-    def __init__(self, major: Major = DEFAULT) -> None:
+    def __init__(self, major: Major = ORIGINAL) -> None:
         self._major = major
 
     def step(self, record: WalRecord, block: BlockRef) -> Step:

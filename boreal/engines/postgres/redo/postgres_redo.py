@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from boreal.engines.interface import EntryKind, IndexWriter
-from boreal.engines.majors import DEFAULT, Major
+from boreal.engines.majors import ORIGINAL, Major
 from boreal.engines.native_redo import BatchRedo, SegmentAt
 from boreal.engines.postgres.pages import visibility
 from boreal.engines.postgres.redo import BlockRedo, Step
@@ -41,7 +41,7 @@ class PostgresRedo:
     (`boreal.engines.interface.Redo`).
     """
 
-    def __init__(self, blocks: BlockRedo, major: Major = DEFAULT) -> None:
+    def __init__(self, blocks: BlockRedo, major: Major = ORIGINAL) -> None:
         self._blocks, self._major = blocks, major
 
     def index(self, record: WalRecord, into: IndexWriter) -> None:

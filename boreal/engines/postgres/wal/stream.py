@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import google_crc32c
 
-from boreal.engines.majors import DEFAULT, WAL_MAGICS
+from boreal.engines.majors import ORIGINAL, WAL_MAGICS
 from boreal.engines.postgres.wal.record import INFO_MASK, RECORD_HEADER
 from boreal.engines.postgres.wal.rmgr import Rmgr, XlogInfo
 from boreal.errors import CorruptWal
@@ -45,7 +45,7 @@ class RawRecord(NamedTuple):
 
 
 def page_header(
-    at: Lsn, remaining: int, timeline: int, system_identifier: int, magic: int = DEFAULT.wal_magic
+    at: Lsn, remaining: int, timeline: int, system_identifier: int, magic: int = ORIGINAL.wal_magic
 ) -> bytes:
     """The header of the WAL page at `at`, which continues a record by `remaining` bytes."""
     flags = _FIRST_IS_CONTRECORD if remaining else 0

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from boreal.engines.majors import DEFAULT, Major
+from boreal.engines.majors import ORIGINAL, Major
 from boreal.system import libraries
 
 SOCKET_VARIABLE = "BOREAL_LOGIN_SOCKET"
@@ -20,6 +20,6 @@ LOG_VARIABLE = "BOREAL_EXPORTED_LOG"
 """The environment variable that names the file to which the extension copies the server's log."""
 
 
-def install(into: Path, major: Major = DEFAULT) -> Path:
+def install(into: Path, major: Major = ORIGINAL) -> Path:
     """Copy the extension into a directory that PostgreSQL's account can read; return the copy."""
     return libraries.install(f"boreal_module_{major.number}", into)

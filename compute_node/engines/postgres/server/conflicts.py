@@ -19,7 +19,7 @@ from typing import Protocol, cast
 
 import psycopg
 
-from boreal.engines.majors import DEFAULT, Major
+from boreal.engines.majors import ORIGINAL, Major
 from boreal.engines.postgres.wal import HEAP_OPERATION_MASK, Heap2Info, Rmgr, WalDecoder, WalRecord
 from boreal.observability import logs
 from boreal.types import Lsn, format_lsn, parse_lsn
@@ -91,7 +91,7 @@ They register no block, and start with a RelFileLocator.
 """
 
 
-def claim_of(record: WalRecord, major: Major = DEFAULT) -> Claim | None:
+def claim_of(record: WalRecord, major: Major = ORIGINAL) -> Claim | None:
     """Return the relation and horizon by which a record may conflict, or None if it has no
     relation.
     """
@@ -145,7 +145,7 @@ _USES_THE_RELATION = (
 class Conflicts:
     """Cancels the queries that block WAL replay in one PostgreSQL."""
 
-    def __init__(self, server: AdminSessions, log: Log, major: Major = DEFAULT) -> None:
+    def __init__(self, server: AdminSessions, log: Log, major: Major = ORIGINAL) -> None:
         self._major = major
         self._server = server
         self._log = log

@@ -10,7 +10,7 @@ import struct
 
 import google_crc32c
 
-from boreal.engines.majors import DEFAULT, MAJORS, Major
+from boreal.engines.majors import MAJORS, ORIGINAL, Major
 from boreal.errors import CorruptData
 from boreal.types import Lsn, Timeline
 
@@ -161,7 +161,7 @@ def major_of(content: bytes | bytearray) -> Major:
     """Return the major version that wrote the control file, without verifying its checksum."""
     version = int.from_bytes(content[_VERSION_AT : _VERSION_AT + 4], "little")
     major = _MAJORS.get(version)
-    if len(content) < (major or DEFAULT).control_crc_at + _CRC.size:
+    if len(content) < (major or ORIGINAL).control_crc_at + _CRC.size:
         raise CorruptData(f"a control file of {len(content)} bytes is too short")
     if major is None:
         raise CorruptData(f"control file version {version}; this is made for {[*_MAJORS]}")

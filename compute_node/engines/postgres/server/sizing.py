@@ -9,7 +9,7 @@ from types import MappingProxyType
 from typing import Final
 
 from boreal.engines import formulas
-from boreal.engines.majors import DEFAULT, Major
+from boreal.engines.majors import ORIGINAL, Major
 from boreal.engines.postgres.defaults import defaults_of
 from boreal.engines.postgres.settings import CONNECTION_LIMIT, LEAST
 from boreal.errors import BadUsage
@@ -97,7 +97,7 @@ def serverless_defaults(
         2 * shared_buffers_mib(memory_bytes),
         memory_bytes // _MIB // 4,
     )
-    by_formula = _evaluated(DEFAULT, size_of(capacity.max_acu), like_aurora=False)[_CONNECTIONS]
+    by_formula = _evaluated(ORIGINAL, size_of(capacity.max_acu), like_aurora=False)[_CONNECTIONS]
     connections = min(int(by_formula), _connections_for_locks(chosen))
     if capacity.min_acu <= STEP_ACU:
         connections = min(connections, _MAX_CONNECTIONS_AT_LEAST_CAPACITY)

@@ -14,7 +14,7 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
-from boreal.engines.majors import DEFAULT, Major
+from boreal.engines.majors import ORIGINAL, Major
 from boreal.errors import BadUsage
 from boreal.rpc.openssl import LIBRARY_NAMES, library_name
 from boreal.system import libraries
@@ -105,6 +105,6 @@ def openssl() -> str:
     )
 
 
-def install(into: Path, major: Major = DEFAULT) -> Path:
+def install(into: Path, major: Major = ORIGINAL) -> Path:
     """Copy the shim into a directory that PostgreSQL's account can read, and return the copy."""
     return libraries.install(f"boreal_shim_{major.number}", into)

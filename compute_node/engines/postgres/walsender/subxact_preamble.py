@@ -34,7 +34,7 @@ from typing import Self
 
 import google_crc32c
 
-from boreal.engines.majors import DEFAULT
+from boreal.engines.majors import ORIGINAL
 from boreal.engines.postgres.wal import Rmgr
 from boreal.engines.postgres.wal.decoder import record_at
 from boreal.engines.postgres.wal.record import RECORD_HEADER
@@ -127,7 +127,7 @@ def write_preamble(
     redo: Lsn,
     timeline: Timeline,
     system_identifier: int,
-    wal_magic: int = DEFAULT.wal_magic,
+    wal_magic: int = ORIGINAL.wal_magic,
     checkpoint: Callable[[Lsn], bytes],
 ) -> Preamble:
     """Build the WAL that lists the `running` transactions and their `subtransactions`.

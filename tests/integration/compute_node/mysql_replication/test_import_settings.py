@@ -14,7 +14,7 @@ from boreal.migration.source import Checked, Method
 def differing(source, version, *, like_aurora):
     live = LiveMysql(f"mysql://boreal_replication:secret@127.0.0.1:{source.port}", None)
     checked = Checked(source=live, method=Method.LOGICAL, findings=())
-    found = check_settings(checked, majors.DEFAULT, version, like_aurora=like_aurora)
+    found = check_settings(checked, majors.ORIGINAL, version, like_aurora=like_aurora)
     return {each.partition("=")[0] for finding in found for each in finding.objects}
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import ctypes
 from enum import IntEnum
 
-from boreal.engines.majors import DEFAULT, Major
+from boreal.engines.majors import ORIGINAL, Major
 from boreal.engines.native_redo import BatchRedo, SegmentAt
 from boreal.engines.postgres.wal import BlockRef, Rmgr, WalRecord
 from boreal.system import libraries
@@ -80,7 +80,7 @@ def redo(page: bytearray, record: WalRecord, block: BlockRef, major: Major) -> t
 
 
 def batch_redo(
-    segment_at: SegmentAt, by: ctypes.CDLL | None = None, major: Major = DEFAULT
+    segment_at: SegmentAt, by: ctypes.CDLL | None = None, major: Major = ORIGINAL
 ) -> BatchRedo:
     """Return the C redo that applies a run of records to a page. Tests pass another library as
     `by`.
