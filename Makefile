@@ -248,7 +248,7 @@ simulate: setup    ## the simulators of the quorum, of regions and of the contro
 	@$(BIN)/python -m tests.quorum.regions $(SEEDS)
 	@$(BIN)/python -m tests.control_plane $(SEEDS)
 
-differential: ENGINE_VERSIONS = 16.13 18.6 8.4.0
+differential: ENGINE_VERSIONS = 17.9 18.6 8.4.0
 differential: setup $(if $(filter local no,$(AGAINST) $(BUILD)),,_download-builds image)  ## random operations against a stock server (SEEDS=1-3 ENGINE=mysql AGAINST=compose ARGS=--help)
 	@$(ON_KUBELETS) $(BIN)/python -m tests.differential --seeds=$(SEEDS) --against=$(AGAINST) \
 		--engine=$(or $(ENGINE),postgres) $(ARGS)
@@ -264,7 +264,7 @@ arm: setup         ## the storage node, redo and a fleet on 64-bit Arm, emulated
 	@$(BIN)/python build_support/arm.py $(ARGS)
 
 # BUILD=no uses the existing image. DRIVER, CONTEXT and OVERLAY choose another cluster than kind.
-kubernetes: ENGINE_VERSIONS = 16.13 8.4.0
+kubernetes: ENGINE_VERSIONS = 17.9 8.4.0
 kubernetes: $(DEV_STAMP) $(if $(filter no,$(BUILD)),,_download-builds image)  ## on real kubelets: clusters come and go, nodes die (ARGS="-k clone")
 	@$(ON_KUBELETS) $(PYTEST) tests/kubernetes -m kubernetes -q -s $(ARGS)
 
@@ -272,7 +272,7 @@ kubernetes: $(DEV_STAMP) $(if $(filter no,$(BUILD)),,_download-builds image)  ##
 
 # With Docker's containerd store an attestation gives each cached build a new id, and Compose would
 # recreate every container.
-image:             ## the image of every process (IMAGE=boreal:dev, ENGINE_VERSIONS=16.13)
+image:             ## the image of every process (IMAGE=boreal:dev, ENGINE_VERSIONS=17.9)
 	BUILDX_NO_DEFAULT_ATTESTATIONS=1 docker build --force-rm --tag $(IMAGE) --file deploy/Dockerfile \
 		--build-arg ENGINE_VERSIONS="$(ENGINE_VERSIONS)" --build-arg BOREAL_CONDA_CHANNEL $(BUILD_ARGS) .
 

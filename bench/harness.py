@@ -17,6 +17,7 @@ from bench import machine, report
 from bench.systems import Boreal, await_indexed
 from bench.workspace import make_workspace, require_disk
 from boreal.engines import MYSQL, POSTGRES
+from boreal.engines.majors import DEFAULT
 from boreal.engines.mysql.binaries import MysqlBinaries
 from boreal.engines.mysql.binaries import find_binaries as find_mysql
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
@@ -49,7 +50,7 @@ def fresh_cluster(
     directory: Path, options: Sequence[str] = ()
 ) -> contextlib.AbstractContextManager[tuple[PostgresBinaries, Boreal, dict[str, object]]]:
     """Start a temporary cluster, and yield it with PostgreSQL's binaries and the run's metadata."""
-    return _fresh(find_binaries, directory, options)
+    return _fresh(lambda into: find_binaries(into, DEFAULT.bundled), directory, options)
 
 
 def fresh_mysql(

@@ -98,7 +98,7 @@ def _measure(boreal: Boreal, to: str, *, blue_green: bool) -> dict[str, Any]:
 @results_option
 def main(directory: Path, results: Path, **plan: Any) -> None:
     """Upgrade a temporary cluster under load, and write a JSON file."""
-    options = [f"--readers={plan['readers']}"]
+    options = ["--engine-version=16", f"--readers={plan['readers']}"]
     with command_errors(), fresh_cluster(directory, options) as (engine, boreal, metadata):
         load.fill(engine, boreal.target, plan["scale"], _LOAD_S)
         query(boreal.target, "drop table pgbench_history")  # it has no key

@@ -118,6 +118,7 @@ async def _install_python() -> None:
 def _emulated_pytest(arguments: Sequence[str]) -> int:
     passed_on = (PORTS_VARIABLE, "BOREAL_REDO_SEEDS", "TERM")
     variables = {name: os.environ[name] for name in passed_on if name in os.environ}
+    variables["BOREAL_POSTGRES"] = str(_VENV / "postgresql")  # PyPI has no PostgreSQL 17
     left_out = (f"--deselect={each}" for each in _NOT_EMULATED)
     command = (f"{_VENV}/bin/python", "-m", "pytest", *left_out, *arguments)
     return arm_root.run(_ROOT, _CHECKOUT, command, variables, programs=_VENV / "bin")

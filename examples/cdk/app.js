@@ -11,7 +11,7 @@ const cluster = new rds.DatabaseCluster(stack, "Database", {
   clusterIdentifier: "shop",
   vpc: new ec2.Vpc(stack, "Network", { maxAzs: 2 }),
   engine: rds.DatabaseClusterEngine.auroraPostgres({
-    version: rds.AuroraPostgresEngineVersion.of("16.8", "16", {
+    version: rds.AuroraPostgresEngineVersion.of("17.5", "17", {
       serverlessV2AutoPauseSupported: true,
     }),
   }),

@@ -14,7 +14,7 @@ provider "aws" {
 
 resource "aws_rds_cluster_parameter_group" "orders" {
   name   = "orders"
-  family = "aurora-postgresql16"
+  family = "aurora-postgresql17"
 
   parameter {
     name  = "rds.force_ssl"
@@ -29,7 +29,7 @@ resource "aws_rds_cluster_parameter_group" "orders" {
 resource "aws_rds_cluster" "orders" {
   cluster_identifier              = "orders"
   engine                          = "aurora-postgresql"
-  engine_version                  = "16.6"
+  engine_version                  = "17.5"
   database_name                   = "orders"
   master_username                 = "postgres"
   manage_master_user_password     = true

@@ -85,7 +85,7 @@ class TestOnMacos:
         said = run_commands(stack, [script, *commands], {"$PWD": str(REPOSITORY)})
         assert f"writer {stack.writer()}" in said
         assert '"DBClusterIdentifier": "main"' in said
-        assert "PostgreSQL 16" in said
+        assert "PostgreSQL 17" in said
 
     def test_a_second_start_recreates_nothing(self, stack):
         listing = ("ps", "--quiet", f"--filter=name={stack.prefix}")

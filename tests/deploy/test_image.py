@@ -15,7 +15,7 @@ from tests.deploy.image import REPOSITORY
 
 pytestmark = pytest.mark.timeout(900, func_only=True)
 
-_MAX_MB = 800
+_MAX_MB = 845
 _INCOMPLETE_UPSTREAM = re.compile(r"\S+/(libecpg_compat|pgxml)\.so")
 """As packaged, the first has no search path, and the second (xml2) needs the system's libxslt."""
 
@@ -52,7 +52,8 @@ def test_every_binary_finds_its_libraries(image):
 def test_the_engines_clients_run(image):
     postgres = "psql,pg_dump,pg_dumpall,pg_restore,pgbench"
     script = f"""
-        for each in /opt/boreal/{{postgresql{{,-17}}/bin/{{{postgres}}},mysql/bin/{{mysql,mysqldump}}}}; do
+        cd /opt/boreal
+        for each in {{postgresql{{,-17}}/bin/{{{postgres}}},mysql/bin/{{mysql,mysqldump}}}}; do
             $each --version
         done
         /opt/boreal/mysql/bin/mysql_tzinfo_to_sql /opt/boreal/postgresql/share/zoneinfo/UTC UTC

@@ -6,6 +6,7 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass
 
 from boreal.engines import MYSQL, POSTGRES
+from boreal.engines.majors import DEFAULT
 from boreal.engines.mysql.privileges import MASTER_PRIVILEGES
 from boreal.engines.mysql.tool_comment import TOOL_COMMENT
 from boreal.names import HOST
@@ -81,7 +82,8 @@ def running_oracle(engine, *, like_aurora=False, lower_case=False):
         return
     (port,) = free_ports(1)
     aurora = {"max_prepared_transactions": "0"} if like_aurora else {}
-    with stock_postgres({**_POSTGRES_SETTINGS, **aurora, "port": str(port)}) as server:
+    settings = {**_POSTGRES_SETTINGS, **aurora, "port": str(port)}
+    with stock_postgres(settings, postgres=DEFAULT.bundled) as server:
         server.run(_CREATE_ADMIN[engine], f"alter role postgres password '{PASSWORD}'")
         if not like_aurora:
             server.run(f"alter role {ADMIN} replication")  # as every member of rds_superuser

@@ -9,7 +9,7 @@ from tests.support.waiting import until
 
 CREATE = (
     "rds create-db-cluster --db-cluster-identifier prod-app --engine aurora-postgresql "
-    "--engine-version 16.3 --serverless-v2-scaling-configuration MinCapacity=0.5,MaxCapacity=16 "
+    "--engine-version 17.4 --serverless-v2-scaling-configuration MinCapacity=0.5,MaxCapacity=16 "
     "--master-username dbadmin --manage-master-user-password --vpc-security-group-ids sg-0abc123 "
     "--db-subnet-group-name prod-private --storage-encrypted --kms-key-id alias/aurora "
     "--backup-retention-period 14 --deletion-protection"

@@ -5,8 +5,8 @@ Method: the installation of kind.py under a ledger. `make kubernetes` adds the o
 
 import pytest
 
+from boreal.engines.majors import DEFAULT
 from boreal.engines.mysql import installation as mysql
-from boreal.engines.postgres.installation import BUNDLED_VERSION
 from tests.kubernetes import kind
 from tests.support.engine_builds import OLDER, OLDER_MYSQL
 from tests.support.waiting import until
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.kubernetes
 
 
 def test_main_moves_to_another_build_and_back(dsn, client):
-    for version in (OLDER, BUNDLED_VERSION):
+    for version in (OLDER, DEFAULT.bundled):
         print(kind.boreal("upgrade", f"--to={version}", "--allow-downgrade"))
         assert kind.query(dsn, "show server_version") == [(version,)]
         assert {row["postgres"]["version"] for row in kind.status()["compute"]} == {version}

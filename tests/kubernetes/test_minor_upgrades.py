@@ -5,12 +5,12 @@ Method: the manifests run on a real API server (installation.py), and all pods h
 
 import pytest
 
-from boreal.engines.postgres.installation import BUNDLED_VERSION
+from boreal.engines.majors import DEFAULT
 from tests.support.engine_builds import OLDER
 
 
 def test_a_version_that_the_image_lacks_is_refused_with_the_remedy(k8s):
-    for words in (("upgrade", "--to=16.2"), ("engines", "add", "16.2")):
+    for words in (("upgrade", "--to=17.2"), ("engines", "add", "17.2")):
         with pytest.raises(AssertionError, match="make image ENGINE_VERSIONS="):
             k8s.boreal(*words)
 
@@ -33,7 +33,7 @@ def test_a_single_instance_hands_over_to_a_temporary_reader(k8s):
 @pytest.mark.long
 @pytest.mark.expects("restart", "failover")
 def test_main_moves_to_another_build_and_back(k8s):
-    for version in (OLDER, BUNDLED_VERSION):
+    for version in (OLDER, DEFAULT.bundled):
         print(k8s.boreal("upgrade", f"--to={version}", "--allow-downgrade"))
         assert k8s.query("boreal-writer", "show server_version") == [(version,)]
         assert list(k8s.pods("db-")) == ["db-1"]

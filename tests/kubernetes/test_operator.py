@@ -122,7 +122,7 @@ def test_the_first_commands_of_an_aurora_user(k8s):
     account = k8s.account()
     cluster = account.aws(
         "rds create-db-cluster --db-cluster-identifier prod-app --engine aurora-postgresql "
-        "--engine-version 16.3 --master-username dbadmin --manage-master-user-password "
+        "--engine-version 17.4 --master-username dbadmin --manage-master-user-password "
         "--serverless-v2-scaling-configuration MinCapacity=0.5,MaxCapacity=16 "
         "--vpc-security-group-ids sg-0abc123 --db-subnet-group-name prod-private "
         "--storage-encrypted --kms-key-id alias/aurora --backup-retention-period 14 "

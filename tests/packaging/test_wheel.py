@@ -69,7 +69,8 @@ def test_an_installed_boreal_starts_and_has_its_extensions(user):
         refused = subprocess.run(create, capture_output=True, text=True, check=False, **user)
         assert refused.returncode == 2
         assert "install them with: " in refused.stderr
-    assert list(user["cwd"].glob(".cache/boreal/postgresql-16*/bin/postgres"))
+    (downloaded,) = user["cwd"].glob(".cache/boreal/postgresql-*/bin/postgres")
+    assert "postgresql-17." in str(downloaded)
 
 
 @pytest.mark.long

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from boreal.engines.postgres.installation import bundled, obtain
 
-OLDER, BROKEN = "16.13", "16.6"
+OLDER, BROKEN = "17.9", "17.6"
 """For containers. Both are below the bundled version, so neither is ever pending."""
 OLDER_MYSQL = "8.4.0"
 

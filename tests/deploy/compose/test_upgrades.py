@@ -9,7 +9,7 @@ import json
 
 import pytest
 
-from boreal.engines.postgres.installation import BUNDLED_VERSION
+from boreal.engines.majors import DEFAULT
 from tests.deploy.compose.stack import INSTANCES, whole
 from tests.support.engine_builds import BROKEN, OLDER
 from tests.support.waiting import until
@@ -25,7 +25,7 @@ def test_a_build_that_does_not_start_is_rolled_back(running):
     with pytest.raises(AssertionError, match=f"keeps ending on {BROKEN}"):
         stack.boreal("upgrade", f"--to={BROKEN}", "--allow-downgrade")
     whole(stack)  # an instance that does not answer yet has no version
-    assert (versions(stack), stack.writer()) == ({BUNDLED_VERSION}, writer)
+    assert (versions(stack), stack.writer()) == ({DEFAULT.bundled}, writer)
 
 
 @pytest.mark.long
@@ -46,10 +46,10 @@ def test_main_moves_to_another_build_and_back_by_the_aws_api(running):
     running.progress()
 
     stack.account().client("rds").modify_db_cluster(
-        DBClusterIdentifier="main", EngineVersion=BUNDLED_VERSION, ApplyImmediately=True
+        DBClusterIdentifier="main", EngineVersion=DEFAULT.bundled, ApplyImmediately=True
     )
-    until(lambda: source() == BUNDLED_VERSION, "the upgrade")
-    assert versions(stack) == {BUNDLED_VERSION}
+    until(lambda: source() == DEFAULT.bundled, "the upgrade")
+    assert versions(stack) == {DEFAULT.bundled}
     whole(stack)
     running.progress()
 

@@ -1,6 +1,7 @@
 """Upgrades, in place and by a blue/green deployment."""
 
 from boreal.engines import MYSQL, POSTGRES
+from boreal.engines.majors import DEFAULT
 from tests.differential.cluster import Cluster
 from tests.differential.comparison import assert_refuses_writes
 from tests.differential.fleets import CommandFailed, eventually
@@ -8,7 +9,7 @@ from tests.differential.scripts import Kind
 from tests.differential.sessions import reconnecting
 from tests.support.engine_builds import OLDER, OLDER_MYSQL
 
-_MINORS = {POSTGRES: (OLDER, "16.14"), MYSQL: (OLDER_MYSQL, "8.4.2")}
+_MINORS = {POSTGRES: (OLDER, DEFAULT.bundled), MYSQL: (OLDER_MYSQL, "8.4.2")}
 _LAST_MAJOR = 18
 _UNDER_WAY = {"PROVISIONING", "SWITCHOVER_IN_PROGRESS"}
 
@@ -18,10 +19,10 @@ def has_other_minor(cluster):
 
 
 def next_major(cluster):
-    """None if there is none. The test's image has only the first and the last."""
+    """The major version after the cluster's; None if there is none."""
     if cluster.engine == MYSQL or (major := cluster.major()) == _LAST_MAJOR:
         return None
-    return major + 1 if cluster.fleet.is_local else _LAST_MAJOR
+    return major + 1
 
 
 def _upgrade(run, target, option, call):

@@ -39,7 +39,7 @@ def deploy(fleet):
     iam.put_role_policy(RoleName="app", PolicyName="data", PolicyDocument=rights)
     group = {"DBClusterParameterGroupName": "made-last"}
     client("rds").create_db_cluster_parameter_group(
-        DBParameterGroupFamily="aurora-postgresql16", Description="tuned", **group
+        DBParameterGroupFamily="aurora-postgresql17", Description="tuned", **group
     )
 
     def is_archived():

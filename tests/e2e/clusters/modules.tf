@@ -36,7 +36,7 @@ module "aurora" {
 
   name                   = "app"
   engine                 = "aurora-postgresql"
-  engine_version         = "16.6"
+  engine_version         = "17.5"
   master_username        = "root"
   cluster_instance_class = "db.r6g.large"
   instances              = { one = {}, two = {} }

@@ -26,7 +26,7 @@ resource "aws_db_subnet_group" "app" {
 
 resource "aws_rds_cluster_parameter_group" "app" {
   name   = "app"
-  family = "aurora-postgresql16"
+  family = "aurora-postgresql17"
 
   parameter {
     name  = "work_mem"
@@ -49,13 +49,13 @@ resource "aws_rds_cluster_parameter_group" "app" {
 
 resource "aws_db_parameter_group" "app" {
   name   = "app-instances"
-  family = "aurora-postgresql16"
+  family = "aurora-postgresql17"
 }
 
 resource "aws_rds_cluster" "app" {
   cluster_identifier              = "app"
   engine                          = "aurora-postgresql"
-  engine_version                  = "16.6"
+  engine_version                  = "17.5"
   database_name                   = "orders"
   master_username                 = "postgres"
   manage_master_user_password     = true

@@ -109,7 +109,7 @@ def await_endpoint(dsn):
 
 def test_the_description_is_true(cluster, rds, app, ask):
     as_set = {
-        "EngineVersion": "16.3",
+        "EngineVersion": "17.4",
         "BackupRetentionPeriod": 14,
         "DeletionProtection": True,
         "StorageEncrypted": True,
@@ -241,7 +241,7 @@ def test_the_data_api_must_be_enabled_and_takes_strings_as_text(account, rds, ap
 def test_a_parameter_group_changes_the_real_settings(rds, ask):
     group = {"DBClusterParameterGroupName": "tuned"}
     rds.create_db_cluster_parameter_group(
-        **group, DBParameterGroupFamily="aurora-postgresql16", Description="more memory"
+        **group, DBParameterGroupFamily="aurora-postgresql17", Description="more memory"
     )
     change = {"ParameterName": "work_mem", "ParameterValue": "12345", "ApplyMethod": "immediate"}
     rds.modify_db_cluster_parameter_group(**group, Parameters=[change])

@@ -161,7 +161,7 @@ def test_a_throwaway_fleet_and_its_aws_api_are_like_aurora(tmp_path, temporary):
 
 
 def test_a_cluster_is_used_only_if_it_has_the_required_version_and_locale(cluster):
-    Requirements(engine="postgres", engine_version="16", locale="en_US.UTF-8").check(cluster.config)
+    Requirements(engine="postgres", engine_version="17", locale="en_US.UTF-8").check(cluster.config)
     assert Requirements(engine="postgres").accepts_default_fleet(cluster.config)
     for wrong in ({"engine": "mysql"}, {"engine_version": "18"}, {"locale": "C"}):
         assert not Requirements(**wrong).accepts_default_fleet(cluster.config)

@@ -27,7 +27,7 @@ OF_CLUSTER = {
     "DatabaseName": "orders",
     "DeletionProtection": False,
     "EngineMode": "provisioned",
-    "EngineVersion": "16.6",
+    "EngineVersion": "17.5",
     "MasterUsername": "postgres",
     "PreferredBackupWindow": "01:00-02:00",
     "PreferredMaintenanceWindow": "mon:03:00-mon:04:00",

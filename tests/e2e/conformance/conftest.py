@@ -1,6 +1,6 @@
 """One fleet for all modules here. A cluster is created when the first test takes it.
 
-A test that takes `aurora` or `plain` runs on PostgreSQL 16, and in `long` also on 18. It leaves
+A test that takes `aurora` or `plain` runs on PostgreSQL 17, and in `long` on 16 and 18. It leaves
 their instances and parameter groups as they were, and gives its SQL objects names of its own. A
 test that changes more creates a cluster for itself with `clusters`. The same holds for the
 MySQL fixtures.
@@ -26,7 +26,9 @@ def clusters(fleet):
     return Clusters(fleet)
 
 
-@pytest.fixture(scope="package", params=[16, pytest.param(18, marks=pytest.mark.long)])
+@pytest.fixture(
+    scope="package", params=[17, *(pytest.param(x, marks=pytest.mark.long) for x in (16, 18))]
+)
 def major(request):
     return request.param
 

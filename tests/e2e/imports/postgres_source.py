@@ -7,6 +7,7 @@ from contextlib import contextmanager
 import psycopg
 from psycopg import sql
 
+from boreal.engines.majors import DEFAULT, MAJORS
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.local.cluster import directory_of
 from boreal.local.ports import free_ports
@@ -14,7 +15,7 @@ from boreal.migration.postgres.programs import home_of
 from boreal.system.accounts import Account
 from tests.e2e.imports.json_output import checked_json
 from tests.e2e.local import LocalCluster
-from tests.support.stock_postgres import stock_postgres
+from tests.support.stock_postgres import laid_out, stock_postgres
 
 PASSWORD = "p@ss'w rd-of-the-source"
 _ESCAPED = "p%40ss%27w%20rd-of-the-source"
@@ -76,11 +77,14 @@ class Source:
 
 
 @contextmanager
-def running_source(major=16, *, physical=False, **more):
+def running_source(major=DEFAULT.number, *, physical=False, **more):
     (port,) = free_ports(1)
     settings = {"wal_level": "logical", "listen_addresses": "127.0.0.1", "port": str(port), **more}
-    other = PostgresBinaries(home=home_of(major), account=Account.unprivileged())
-    with stock_postgres(settings, binaries=None if major == 16 else other) as server:
+    if major in {16, 17}:
+        binaries = laid_out(MAJORS[major].bundled)
+    else:
+        binaries = PostgresBinaries(home=home_of(major), account=Account.unprivileged())
+    with stock_postgres(settings, binaries=binaries) as server:
         yield Source(server, port, physical=physical)
 
 

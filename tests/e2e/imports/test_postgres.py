@@ -16,6 +16,7 @@ from datetime import UTC, datetime
 import psycopg
 import pytest
 
+from boreal.engines.majors import DEFAULT
 from boreal.local.cluster import directory_of
 from boreal.migration import run
 from boreal.migration.destination import Destination
@@ -199,7 +200,7 @@ def writing(source, database, statement):
     assert done
 
 
-def schema_of(dsn, major=16):
+def schema_of(dsn, major=DEFAULT.number):
     command = [client_for("pg_dump", major), "--schema-only", dsn]
     dump = subprocess.run(command, capture_output=True, check=True).stdout
     return [line for line in dump.splitlines() if not line.startswith((b"\\", b"--"))]

@@ -40,7 +40,7 @@ DAMAGED_ROWS = "select * from pg_stat_user_tables, verify_heapam(relid)"
 @pytest.mark.timeout(3 * LIMIT_S)
 @pytest.mark.parametrize(
     ("major", "method"),
-    [*((major, "logical") for major in sample("majors", (13, 15, 16, 18), 2)), (16, "physical")],
+    [*((major, "logical") for major in sample("majors", (13, 15, 16, 18), 2)), (17, "physical")],
 )
 def test_pgbench_moves_in(fleet, name, major, method):
     physical = method == "physical"

@@ -127,7 +127,7 @@ def findings(fleet, name, url, *more):
 
 
 @pytest.mark.parametrize(
-    "major", [16, *(pytest.param(x, marks=pytest.mark.long) for x in (17, 18))]
+    "major", [17, *(pytest.param(x, marks=pytest.mark.long) for x in (16, 18))]
 )
 def test_a_server_moves_in_whole_and_its_superusers_lose_their_rights(fleet, name, major):
     with running_source(major, physical=True, wal_log_hints="on", max_connections="150") as source:

@@ -43,7 +43,7 @@ class Engine:
             return [row[0] for row in cursor.fetchall()] if cursor.description else None
 
 
-POSTGRES = Engine("postgres", "16.4", "aurora-postgresql", "RDSToAuroraPostgreSQLReplicaLag")
+POSTGRES = Engine("postgres", "17.4", "aurora-postgresql", "RDSToAuroraPostgreSQLReplicaLag")
 MYSQL = Engine("mysql", "8.0.39", "aurora-mysql", "AuroraBinlogReplicaLag")
 LEDGER = "select id from ledger order by id"
 

@@ -11,7 +11,8 @@ import psycopg
 import pytest
 
 from boreal.engines import locales
-from boreal.engines.postgres.installation import bundled
+from boreal.engines.majors import DEFAULT
+from boreal.engines.postgres.installation import of_version
 from tests.e2e.local import LocalCluster, fleet_directory
 
 SORTED = "select string_agg(x, ' ' order by x) from unnest('{apple,Banana,cherry}'::text[]) x"
@@ -20,7 +21,7 @@ CREATE = """
 rds() { aws --endpoint-url "$AWS_ENDPOINT_URL" rds "$@"; }
 group=--db-cluster-parameter-group-name=app
 rds create-db-cluster-parameter-group $group --description app \
-    --db-parameter-group-family aurora-postgresql16
+    --db-parameter-group-family aurora-postgresql17
 rds modify-db-cluster-parameter-group $group --parameters \
     ParameterName=rds.log_retention_period,ParameterValue=1440,ApplyMethod=immediate \
     ParameterName=apg_ccm_enabled,ParameterValue=1,ApplyMethod=immediate \
@@ -73,21 +74,21 @@ def test_text_sorts_as_on_aurora(fleet):
 
 def test_the_operator_chooses_a_default_build_and_allows_its_extension(fleet):
     home = fleet.directory / "engine" / "own"
-    shutil.copytree(bundled().home, home, symlinks=True)
+    shutil.copytree(of_version(DEFAULT.bundled).home, home, symlinks=True)
     for name in ("mine", "other"):
         (home / f"share/extension/{name}.control").write_text("default_version = '1'\n")
         (home / f"share/extension/{name}--1.sql").write_text(
             "create function twice(int, int) returns int language internal as 'int4pl';"
             "select twice('1', '1')"
         )
+    (home / "share/extension/adminpack.control").touch()
     refused = fleet.boreal("engines", "add", str(home), "--allow-extension=adminpack", check=False)
     assert "cannot be allowed" in refused
     fleet.boreal("engines", "default", str(home), "--allow-extension=mine")
     fleet.boreal("create", "own")
     builds = json.loads(fleet.boreal("engines", "--json"))
-    assert [x["clusters"] for x in builds if x["default"] and x["engine"] == "postgres"] == [
-        ["own"]
-    ]
+    defaults = [x for x in builds if x["default"] and x["version"].startswith("17.")]
+    assert [each["clusters"] for each in defaults] == [["own"]]
 
     with pytest.raises(psycopg.NotSupportedError, match="boreal engines add"):
         fleet.query("create extension mine")

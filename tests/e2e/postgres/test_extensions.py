@@ -13,6 +13,7 @@ from typing import NamedTuple
 import psycopg
 import pytest
 
+from boreal.engines.majors import DEFAULT
 from boreal.engines.postgres.extensions import POLICIES
 from tests.e2e.local import LocalCluster
 from tests.e2e.roles import await_replay, settled
@@ -177,6 +178,6 @@ def test_storage_has_the_same_pages(cluster: LocalCluster) -> None:
 
 def test_status_says_what_runs(cluster: LocalCluster) -> None:
     for row in cluster.status()["compute"]:
-        assert row["postgres"]["origin"] == "bundled"
+        assert row["postgres"]["origin"] == DEFAULT.bundled
         assert set(row["postgres"]["extensions"]) >= _NEEDED
         assert row["missing_extensions"] == []

@@ -1,4 +1,4 @@
-"""Goal: PostgreSQL 17 and 18 hold their data on a volume as 16 does, beside 16 in one fleet.
+"""Goal: PostgreSQL 16 and 18 hold their data on a volume as 17 does, beside 17 in one fleet.
 
 Method: one story for each major, through what differs between them: the WAL's format, the reads,
 the control file, replication slots and the extension.
@@ -17,7 +17,6 @@ _ROWS = 20_000
 _SUM = "select count(*), sum(n) from t"
 _SCHEMA = (
     "create extension vector",
-    'create table t (id int primary key, n int, body text compression lz4 collate "de-x-icu")',
     f"insert into t select i, 1, repeat('x', 100) from generate_series(1, {_ROWS}) i",
     "create table v as select '[1,2]'::vector(2) as point",
     "create index on v using hnsw (point vector_l2_ops)",
@@ -47,20 +46,23 @@ def major_of(cluster):
 
 
 @pytest.mark.expects("restart", "failover")
-@pytest.mark.parametrize("major", [18, pytest.param(17, marks=pytest.mark.long)])
+@pytest.mark.parametrize("major", [18, 16])
 def test_data_survives_cold_reads_a_failover_and_a_clone(fleet, major):
     cluster = fleet
-    if major == 17:
-        fleet.boreal("create", "seventeen", "--engine-version=17.5")
-        cluster = in_fleet(fleet, "seventeen")
+    if major == 16:
+        fleet.boreal("create", "sixteen", "--engine-version=16.5")
+        cluster = in_fleet(fleet, "sixteen")
         cluster.boreal("add-reader")
     assert major_of(cluster) == major
+    lz4_and_icu = "" if major == 16 else 'compression lz4 collate "de-x-icu"'
+    cluster.query(f"create table t (id int primary key, n int, body text {lz4_and_icu})")
     for statement in _SCHEMA:
         cluster.query(statement)
     until(lambda: cluster.query(_SUM, cluster.reader_dsn) == _EXPECTED, "the reader")
     with cluster.connect(cluster.reader_dsn) as session:
-        session.execute("set io_combine_limit = 16")
-        assert session.execute("show io_combine_limit").fetchone() == ("8kB",)
+        if major > 16:
+            session.execute("set io_combine_limit = 16")
+            assert session.execute("show io_combine_limit").fetchone() == ("8kB",)
         skipped = session.execute("show boreal.skipped_records").fetchone()[0]
         assert int(skipped) > _ROWS
     assert "0  pages differ" in cluster.boreal("verify")
@@ -87,10 +89,13 @@ def test_what_would_bypass_the_volume_or_change_the_major_is_refused(fleet):
         fleet.query("set extension_control_path = '/tmp'")
 
 
-@pytest.mark.long
-def test_a_new_cluster_has_the_default_major_and_not_the_first_clusters(fleet):
-    with created(fleet, "sixteen") as sixteen:
-        assert major_of(sixteen) == 16
+def test_a_new_cluster_runs_17_with_icu_and_pgvector_whatever_the_first_one_runs(fleet):
+    with created(fleet, "new") as new:
+        assert major_of(new) == 17
+        new.query("create collation natural_order (provider = icu, locale = 'en-u-kn')")
+        assert new.query("select 'a9' < 'a10' collate natural_order") == [(True,)]
+        new.query("create extension vector")
+        assert new.query("select '[1,2]'::vector <-> '[1,4]'") == [(2.0,)]
 
 
 def test_a_failing_login_trigger_locks_out_neither_boreal_nor_the_master_user(fleet):

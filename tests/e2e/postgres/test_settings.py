@@ -12,6 +12,7 @@ from functools import partial
 import psycopg
 import pytest
 
+from boreal.engines.majors import DEFAULT
 from boreal.model.settings_store import SettingsStore
 from boreal.names import CONTROL
 from tests.e2e.local import LocalCluster
@@ -80,7 +81,7 @@ def test_every_difference_to_stock_has_a_reason(cluster: LocalCluster) -> None:
     assert cluster.query("show work_mem") == [("17MB",)]  # from `up`, in conftest.py
     cluster.boreal("settings", "--reset=work_mem")
     until(lambda: cluster.query("show work_mem") == [("4MB",)], "the default")
-    with stock_postgres(defaults={}) as stock:
+    with stock_postgres(defaults={}, postgres=DEFAULT.bundled) as stock:
         there = dict(stock.run(_ALL))
     here = dict(cluster.query(_ALL))
     different = {name for name in {*here, *there} if here.get(name) != there.get(name)}

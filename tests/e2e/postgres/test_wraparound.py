@@ -11,6 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from boreal.engines.majors import DEFAULT
 from boreal.engines.postgres.binaries import find_binaries
 from boreal.engines.postgres.trial_start import trial_start
 from boreal.system.cached_files import mark_checked
@@ -67,7 +68,7 @@ _BALANCE = "select count(*), sum(balance) from accounts"
 @pytest.fixture(name="cluster", scope="module")
 def _cluster() -> Iterator[LocalCluster]:
     with fleet_directory() as directory:
-        engine = find_binaries(directory / "engine")
+        engine = find_binaries(directory / "engine", DEFAULT.bundled)
         trial_start(engine, "")  # its template is the last file that the tree gets
         initdb = engine.tool("initdb")
         initdb.rename(initdb.with_suffix(".stock"))

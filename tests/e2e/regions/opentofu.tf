@@ -20,14 +20,14 @@ provider "aws" {
 resource "aws_rds_global_cluster" "store" {
   global_cluster_identifier = "store"
   engine                    = "aurora-postgresql"
-  engine_version            = "16.6"
+  engine_version            = "17.5"
   database_name             = "orders"
   tags                      = { team = "checkout" }
 }
 
 resource "aws_rds_cluster_parameter_group" "east" {
   name   = "store"
-  family = "aurora-postgresql16"
+  family = "aurora-postgresql17"
 
   parameter {
     name  = "rds.global_db_rpo"

@@ -115,7 +115,7 @@ def test_a_global_cluster_from_creation_to_deletion(account, regions):
     sql(described(east, "shop-east"), "create table t as select 1 as n")
     west.create_db_cluster_parameter_group(
         DBClusterParameterGroupName="rpo",
-        DBParameterGroupFamily="aurora-postgresql16",
+        DBParameterGroupFamily="aurora-postgresql17",
         Description="-",
     )
     west.create_db_cluster(

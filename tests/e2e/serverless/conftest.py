@@ -3,8 +3,8 @@
     def test_it(create):
         shop = create("shop", "--capacity=0.5:4")  # a LocalCluster, dropped after the test
 
-The fleet begins on an older build, for the tests of upgrades. The clusters that modules share are
-defined here, so that a test that waits for an alarm can create them meanwhile.
+The first cluster runs an older build of PostgreSQL 16, for the tests of upgrades. The clusters that
+modules share are defined here, so that a test that waits for an alarm can create them meanwhile.
 """
 
 from __future__ import annotations
@@ -41,11 +41,8 @@ def create(fleet):
 
 @pytest.fixture(scope="package")
 def postgres(fleet):
-    """A writer and a reader. The cluster was upgraded to the bundled build while it was stopped."""
-    with created(fleet, "current", "--capacity=0.5:4", verb="clone") as cluster:
-        fleet.boreal("down", "--cluster=current")
-        assert "next start" in cluster.boreal("upgrade", f"--to={NEW}")
-        fleet.boreal("up", "--cluster=current")
+    """A writer and a reader, of the default version."""
+    with created(fleet, "current", "--capacity=0.5:4") as cluster:
         cluster.boreal("add-reader")
         yield cluster
 

@@ -63,9 +63,14 @@ def count(cluster, kind):
     return sum(event["kind"] == kind for event in cluster.events())
 
 
-def test_a_stopped_cluster_takes_the_build_at_its_next_start(postgres):
-    assert postgres.entry().spec.upgrade.stage == Upgrade.COMPLETED
-    assert origins(postgres) == {"db-1": NEW, "db-2": NEW}
+def test_a_stopped_cluster_takes_the_build_at_its_next_start(fleet):
+    with created(fleet, "stopped", verb="clone") as cluster:
+        fleet.boreal("down", "--cluster=stopped")
+        assert "next start" in cluster.boreal("upgrade", f"--to={NEW}")
+        fleet.boreal("up", "--cluster=stopped")
+        cluster.boreal("add-reader")
+        assert cluster.entry().spec.upgrade.stage == Upgrade.COMPLETED
+        assert origins(cluster) == {"db-1": NEW, "db-2": NEW}
 
 
 @pytest.mark.expects("restart")

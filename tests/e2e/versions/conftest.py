@@ -1,4 +1,4 @@
-"""One fleet of PostgreSQL 16, with an archive. Tests work on clones of its first cluster."""
+"""One fleet of PostgreSQL 17, with an archive. Tests work on clones of its first cluster."""
 
 from __future__ import annotations
 

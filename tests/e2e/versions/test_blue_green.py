@@ -79,7 +79,7 @@ def test_aws_switches_over_to_a_newer_version_with_other_parameters(fleet, rds, 
         shop.query("insert into staging default values; truncate staging")
         shop.query("truncate shops cascade; insert into docs values ('added')")
         refusal = shop.boreal("blue-green switchover", check=False)
-        assert "18 stems some words differently from 16, and generates words of" in refusal
+        assert "18 stems some words differently from 17, and generates words of" in refusal
         assert "settings" not in refusal
         write_on_green(cluster_of(fleet, deployment(shop)["green"]), "alter table docs drop words")
         rds.switchover_blue_green_deployment(**given)
@@ -251,8 +251,8 @@ def test_a_kill_at_each_step_ends_on_one_version_with_every_row(fleet, shop, nam
             assert deployment(shop)["status"] == "SWITCHOVER_FAILED"
             ledger.progress()
             assert shop.query("show work_mem", across_restarts=True) == [("4MB",)]
-            assert major_of(shop) == 16
-    assert (major_of(shop), shop.query("show work_mem")) == (int(to or 16), [("7MB",)])
+            assert major_of(shop) == 17
+    assert (major_of(shop), shop.query("show work_mem")) == (int(to or 17), [("7MB",)])
     await_cleanup(shop, cluster_of(fleet, "green"))
     print(sorted(killed_at))
 

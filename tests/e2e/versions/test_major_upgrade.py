@@ -37,14 +37,20 @@ _ENDED = {Upgrade.COMPLETED, Upgrade.FAILED}
 pytestmark = pytest.mark.expects("restart", "failover")
 
 
+@pytest.fixture
+def sixteen(fleet, name):
+    fleet.boreal("create", name, "--engine-version=16", "--setting=shared_buffers=32MB")
+    return cluster_of(fleet, name)
+
+
 def filled(cluster):
     for statement in _SCHEMA:
         cluster.query(statement)
     return cluster.query(_CONTENTS)
 
 
-def test_aws_upgrades_a_cluster_whose_snapshot_and_backup_still_restore(fleet, rds, shop, name):
-    given = {"DBClusterIdentifier": name}
+def test_aws_upgrades_a_cluster_whose_snapshot_and_backup_still_restore(fleet, rds, sixteen, name):
+    shop, given = sixteen, {"DBClusterIdentifier": name}
     rds.modify_db_cluster(**given, BackupRetentionPeriod=1, ApplyImmediately=True)
     contents = filled(shop)
     shop.boreal("add-reader")
@@ -98,12 +104,13 @@ def test_a_refusal_and_a_writer_killed_in_the_conversion_keep_every_row(fleet, s
         assert changed(stage, Upgrade.CHECKING) == Upgrade.CONVERTING
         kill(fleet, shop, "writer")
         until(lambda: stage() in _ENDED, "the upgrade to end")
-    assert major_of(shop) == (18 if stage() == Upgrade.COMPLETED else 16)
+    assert major_of(shop) == (18 if stage() == Upgrade.COMPLETED else 17)
     assert shop.query(_CONTENTS) == contents
 
 
 @pytest.mark.long
-def test_a_failure_leaves_the_old_version_serving_and_says_why(shop, name):
+def test_a_failure_leaves_the_old_version_serving_and_says_why(sixteen, name):
+    shop = sixteen
     contents = filled(shop)
 
     # The rehearsal's dump has its snapshot before this commits, so only pg_upgrade fails.
@@ -143,7 +150,7 @@ def test_a_kill_at_each_step_ends_on_one_version_with_every_row(fleet, shop, nam
 
     request = UpgradeRequest(name=name, to="18", allow_major=True)
     with writing(shop):
-        while major_of(shop) == 16:
+        while major_of(shop) == 17:
             shop.catalog(lambda catalog: catalog.upgrade(request))
             step = progress()
             while step[0] not in _ENDED:
@@ -151,7 +158,7 @@ def test_a_kill_at_each_step_ends_on_one_version_with_every_row(fleet, shop, nam
                     killed_at.add(step)
                     kill(fleet, shop, victim)
                 step = changed(progress, step)
-            assert major_of(shop) == (18 if step[0] == Upgrade.COMPLETED else 16)
+            assert major_of(shop) == (18 if step[0] == Upgrade.COMPLETED else 17)
             assert shop.query(_CONTENTS) == contents
     assert {stage for stage, _ in killed_at} >= {Upgrade.CHECKING, Upgrade.CONVERTING}
     print(sorted(killed_at), [each["message"] for each in shop.events() if "upgr" in each["kind"]])

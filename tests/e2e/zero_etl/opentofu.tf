@@ -34,7 +34,7 @@ variable "filter" {
 
 resource "aws_rds_cluster_parameter_group" "source" {
   name   = "zero-etl"
-  family = "aurora-postgresql16"
+  family = "aurora-postgresql17"
 
   dynamic "parameter" {
     for_each = {
