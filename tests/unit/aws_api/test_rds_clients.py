@@ -37,7 +37,7 @@ def test_new_resources_have_the_fields_of_awss_examples(rds):
     instance = rds("CreateDBInstance", **INSTANCE)["DBInstance"]
     assert fields_in_example("create-db-instance") - instance.keys() == set()
     assert instance["OptionGroupMemberships"] == [
-        {"OptionGroupName": "default:aurora-postgresql-16", "Status": "in-sync"}
+        {"OptionGroupName": "default:aurora-postgresql-17", "Status": "in-sync"}
     ]
     assert (instance["DBName"], instance["AvailabilityZone"]) == ("orders", "us-west-2a")
     missing = fields_in_example("create-db-cluster") - rds.cluster("app").keys()

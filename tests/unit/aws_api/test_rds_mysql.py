@@ -161,7 +161,7 @@ def test_versions_and_classes_are_offered(rds):
         found = rds("DescribeOrderableDBInstanceOptions", **asked)["OrderableDBInstanceOptions"]
         return {(each["EngineVersion"], each["DBInstanceClass"]) for each in found}
 
-    assert versions(DefaultOnly=True) == {"16.14": "aurora-postgresql16", V84: "aurora-mysql8.4"}
+    assert versions(DefaultOnly=True) == {"17.10": "aurora-postgresql17", V84: "aurora-mysql8.4"}
     assert versions(**MYSQL, EngineVersion=V3) == {V3: "aurora-mysql8.0"}
     assert set(versions(**MYSQL, EngineVersion="8.0").values()) == {"aurora-mysql8.0"}
     assert not versions(**MYSQL, EngineVersion="5.7")
