@@ -23,6 +23,7 @@ from bench.load import Target
 from bench.postgres import START_S, PostgresServer
 from boreal.client.control import command_identity, connect
 from boreal.concurrency.waiting import wait_until
+from boreal.engines import MYSQL, POSTGRES, former_defaults, locales
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import BorealError, Internal, NotNow, ProcessFailed
 from boreal.local import cluster, process_tree
@@ -310,7 +311,10 @@ class Boreal:
         if self._target is not None:  # two systems may be one cluster
             return
         # The stock servers that it is compared with have PostgreSQL's and MySQL's own defaults.
-        self.command("up", "--port", str(free_ports(1)[0]), "--no-like-aurora", *self._options)
+        engine = MYSQL if any(MYSQL in each for each in self._options) else POSTGRES
+        stock = [f"--setting={x}={y}" for x, y in former_defaults.migrated(engine, {}).items()]
+        locale = [f"--locale={locales.DEFAULT}"] if engine == POSTGRES else []
+        self.command("up", "--port", str(free_ports(1)[0]), *stock, *locale, *self._options)
         if self._by_tcp:
             self.restart_by_tcp(self.writer()["name"])
         config = cluster.load(self._directory)

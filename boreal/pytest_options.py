@@ -44,7 +44,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--boreal-like-aurora",
         action="store_true",
         default=None,
-        help="The tests need Aurora's refusals and defaults, which a throwaway fleet has anyway.",
+        help="The tests need Aurora's refusals, which a throwaway fleet has anyway.",
     )
     group.addoption(
         "--boreal-no-like-aurora",

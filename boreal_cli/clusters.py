@@ -110,7 +110,7 @@ def _source(summary: control_pb2.ClusterSummary, entry: CatalogEntry) -> Cell | 
 
 def _engine(summary: control_pb2.ClusterSummary, entry: CatalogEntry) -> str:
     engine = summary.engine or POSTGRES
-    return f"{engine}, like Aurora" if entry.spec.like_aurora else engine
+    return engine if entry.state.like_aurora else f"{engine}, not like Aurora"
 
 
 def _membership(entry: CatalogEntry) -> dict[str, str] | None:
@@ -162,7 +162,7 @@ def to_json(
         {
             "name": each.name,
             "engine": each.engine or POSTGRES,
-            "like_aurora": entries.get(each.name, CatalogEntry()).spec.like_aurora,
+            "like_aurora": entries.get(each.name, CatalogEntry()).state.like_aurora,
             "writer": each.writer or None,
             "quorum_problem": entries.get(each.name, CatalogEntry()).state.quorum_problem or None,
             "snapshot": each.snapshot,

@@ -194,7 +194,7 @@ def to_json(found: Gathered) -> Json:
         "data_dir": None if isinstance(found.place, RemoteCluster) else str(found.place.data_dir),
         "version": __version__,
         "engine": _engine(found),
-        "like_aurora": _like_aurora(found),
+        "like_aurora": found.entry.state.like_aurora if found.entry else None,
         "control": {
             **_process(found, CONTROL),
             "address": found.place.control_address,
@@ -269,12 +269,6 @@ def _engine(found: Gathered) -> str | None:
     if isinstance(found.place, ClusterConfig):
         return found.place.engine
     return (found.cluster.engine or POSTGRES) if found.cluster else None
-
-
-def _like_aurora(found: Gathered) -> bool | None:
-    if isinstance(found.place, ClusterConfig):
-        return found.place.like_aurora
-    return found.entry.spec.like_aurora if found.entry else None
 
 
 def _process(found: Gathered, name: str) -> Json:

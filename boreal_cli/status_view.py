@@ -258,8 +258,8 @@ def engines(report: Json, width: int) -> list[Line]:
         (what if len(names) == 1 else f"{listed(who)}: {what}", "dim")
         for what, who in names.items()
     ]
-    if report["like_aurora"]:
-        messages.append(("like Aurora: it has Aurora's refusals and defaults", "dim"))
+    if report["like_aurora"] is False:
+        messages.append(("not like Aurora: what Aurora refuses is only logged", "dim"))
     messages += [
         (lacking(row["identifier"], row["missing_extensions"]), "bold red")
         for row in report["compute"]

@@ -242,9 +242,8 @@ class Agent:
         )
         if own := self._view.instance(self._config.name):
             self._follow_spec(own)
-        mode, version = response.like_aurora, response.aurora_version
-        if (mode, version) != (self._config.like_aurora, self._config.aurora_version):
-            changed = replace(self._config, like_aurora=mode, aurora_version=version)
+        if response.aurora_version != self._config.aurora_version:
+            changed = replace(self._config, aurora_version=response.aurora_version)
             self._config = self.engine.config = changed
         self.scaler.update(self._view)
         self.pause.on_answered(request.status)

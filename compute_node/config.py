@@ -44,11 +44,6 @@ class ComputeConfig:
     """The cluster that the node belongs to; empty for the first cluster on these storage nodes."""
     identifier: str = ""
     """The instance's name as SQL shows it, if the user chose one. The control plane reports it."""
-    like_aurora: bool = False
-    """Whether the cluster refuses what Aurora refuses, and has Aurora's defaults (`--like-aurora`).
-
-    The control plane reports it.
-    """
     aurora_version: str = ""
     """The Aurora MySQL version that the user asked for, such as 3.08.2; empty for the newest."""
     tier: int = 1

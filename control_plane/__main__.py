@@ -101,8 +101,8 @@ def _first_range(text: str, runtime: Runtime) -> CapacityRange:
 @click.option(
     "--like-aurora/--no-like-aurora",
     default=None,
-    help="Whether a new fleet's clusters have Aurora's refusals and defaults. With --like-aurora, "
-    "a first cluster that exists without them is an error.  [default: they have]",
+    help="Whether the first cluster, and new ones, refuse what Aurora refuses or only log it.  "
+    "[default: the previous value, initially they refuse it]",
 )
 @click.option(
     "--engine-dir",

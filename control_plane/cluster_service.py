@@ -493,4 +493,7 @@ class ClusterService:
         self, request: control_pb2.ChangeSettingsRequest
     ) -> control_pb2.ChangeSettingsResponse:
         """Change the engine's settings, if there is anything to change, and list them."""
-        return await change_settings(self._chosen, request, self.instances.statuses())
+        answer = await change_settings(self._chosen, request, self.instances.statuses())
+        if request.set or request.reset:
+            self.changed.notify()  # the catalog's listing shows boreal.like_aurora
+        return answer

@@ -8,6 +8,7 @@ import signal
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractAsyncContextManager, ExitStack, closing, suppress
+from copy import deepcopy
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain
@@ -116,7 +117,7 @@ class ControlConfig:
     aurora_version: str = ""
     """The version of Aurora MySQL that the first cluster of a new store asks for."""
     like_aurora: bool | None = None
-    """Whether a new fleet is like Aurora. True also requires that of a stored first cluster."""
+    """The first cluster's setting boreal.like_aurora, and the fleet's default; None keeps both."""
     secondary_of: str = ""
     """The global cluster that the first cluster of a new store joins."""
     capacity: CapacityRange | None = None
@@ -134,15 +135,20 @@ def _first_spec(config: ControlConfig) -> ClusterSpec:
     """Build the spec of a new fleet's first cluster from the control plane's options."""
     engine = config.engine or POSTGRES
     spec = ClusterSpec(engine=engine, major=config.major)
-    if config.like_aurora is False:
-        spec.fleet.no_like_aurora = True
     ask_for_aurora_version(spec, config.aurora_version)
     if config.secondary_of:
         spec.origin.global_cluster = config.secondary_of
-    # A secondary that does not ask for a mode gets its primary's when it joins.
-    spec.like_aurora = config.like_aurora or like_aurora.of_new_cluster(spec, spec.fleet)
     spec.locale = locale_of(spec)
     return spec
+
+
+def _apply_like_aurora(first: Entry, *, asked: bool) -> None:
+    if asked != like_aurora.is_on(first.service.settings):
+        first.service.store_settings(like_aurora.as_settings(asked=asked))
+    if asked == first.spec.fleet.no_like_aurora:
+        spec = deepcopy(first.spec)
+        spec.fleet.no_like_aurora = not asked
+        first.save(spec)
 
 
 async def serve(config: ControlConfig, identity: Identity | None) -> None:
@@ -269,11 +275,8 @@ async def _serve_catalog(
     async with TaskGroup() as tasks:
         catalog = Catalog(directory, open_cluster, tasks.create_task, backend, _first_spec(config))
         with closing(catalog):
-            if config.like_aurora and not catalog.get(FIRST).spec.like_aurora:
-                raise BadUsage(
-                    "the first cluster is not like Aurora, and a cluster keeps its mode. "
-                    "Unset BOREAL_LIKE_AURORA for the control plane, or create a new fleet"
-                )
+            if config.like_aurora is not None:
+                _apply_like_aurora(catalog.get(FIRST), asked=config.like_aurora)
             if config.engine not in {None, stored := catalog.get(FIRST).spec.engine}:
                 _log.warning("--engine is ignored: the first cluster exists", engine=stored)
 

@@ -180,7 +180,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         answer.identity.blue_green = replicating_id(entry.spec)
         answer.identity.fleet = answer.identity.fleet or self._catalog.get(FIRST).spec.uid
         answer.identity.password_salt = salt_of(entry.spec)
-        answer.locale, answer.like_aurora = entry.spec.locale, entry.spec.like_aurora
+        answer.locale = entry.spec.locale
         answer.aurora_version = aurora_version_of(entry.spec)
         if entry.placement is not None:
             answer.host_names.extend(HostNames(self._regions.links.region).of_cluster(entry.spec))
@@ -213,8 +213,6 @@ class ControlService(control_pb2_grpc.ControlServicer):
         if entry.service.state.current.volume and is_major(entry.spec.upgrade):
             take_conversion(request, entry, self._catalog, self._catalog_service.builds)
             return control_pb2.VolumeCreatedResponse()
-        if request.like_aurora:
-            entry.inherit_like_aurora()  # a client of 1.1 asks for a restore without the mode
         return entry.service.VolumeCreated(request, entry.spec.engine)
 
     async def Promote(

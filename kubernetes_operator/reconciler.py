@@ -15,6 +15,7 @@ from boreal.client.capacity import scales_to_zero
 from boreal.client.control import ControlClient
 from boreal.client.kubernetes_api import API_VERSIONS, GROUP, Namespace, Object
 from boreal.errors import BadUsage, BorealError, NotNow
+from boreal.model.like_aurora import as_settings
 from boreal.names import FIRST
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
@@ -43,6 +44,7 @@ class Reconciler:
     """Keeps the BorealCluster resources of one namespace and the catalog in sync."""
 
     def __init__(self, control: ControlClient, namespace: Namespace) -> None:
+        self._control = control
         self._catalog = control.catalog
         self._backups = control.backups
         self._namespace = namespace
@@ -130,6 +132,9 @@ class Reconciler:
             )
         if not (spec.deleting or resource.is_applied_to(spec)):
             entry = await self._catalog.update(spec.name, resource.apply_to, uid=spec.uid)
+        asked = resource.body["spec"].get("likeAurora")
+        if asked not in {None, entry.state.like_aurora}:
+            await self._control.of(spec.name).change_settings(as_settings(asked=asked), ())
         return described(entry, resource.status, _now()) | {"clusterId": cluster_id(entry.spec)}
 
     async def _listing(self, resource: Resource) -> BackupListing | None:
@@ -180,7 +185,7 @@ class Reconciler:
             await self._namespace.delete(KIND, mirror.name, preconditions=unchanged)
             return {}
         spec = _mirror(entry.spec)["spec"]
-        for optional in ("backupRetentionDays", "capacity", "pauseAfterSeconds"):
+        for optional in ("backupRetentionDays", "capacity", "likeAurora", "pauseAfterSeconds"):
             if optional in mirror.body["spec"]:
                 spec.setdefault(optional, None)  # a merge patch removes the field
         if spec != mirror.body["spec"]:
@@ -207,8 +212,6 @@ def _mirror(entry: ClusterSpec) -> Object:
     spec: Object = {"instances": len(staying_instances(entry))}
     if entry.engine:
         spec["engine"] = entry.engine
-    if entry.like_aurora:
-        spec["likeAurora"] = True
     if entry.origin.source:
         spec["from"] = {"cluster": entry.origin.source}
     elif entry.origin.HasField("archive"):

@@ -112,8 +112,6 @@ class Resource:
         if version or not self.body["spec"].get("from"):  # else it has its origin's
             entry.major = chosen_major(entry.engine, version)
         ask_for_build(entry, version)
-        if "likeAurora" in self.body["spec"]:
-            entry.like_aurora = self.body["spec"]["likeAurora"]
         if origin := self.body["spec"].get("from"):
             target = (
                 parse(origin["at"], self._created_at()) if origin.get("at") else RecoveryTarget()
@@ -155,11 +153,6 @@ class Resource:
             raise BadUsage(
                 f"`engineVersion`: {self.name} has another major version, which this field cannot "
                 "change. Remove it; `boreal upgrade --allow-major-version-upgrade` upgrades"
-            )
-        if spec.get("likeAurora") and not entry.like_aurora:
-            raise BadUsage(
-                f"`likeAurora`: {self.name} was created without it, and a cluster keeps its mode. "
-                "Remove the field, or create another cluster"
             )
         if annotation(self.body, ADOPT_ANNOTATION) == entry.uid:
             entry.owner = self.owner

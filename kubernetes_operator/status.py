@@ -43,7 +43,7 @@ def described(entry: CatalogEntry, before: Object, now: datetime) -> Object:
         reason, message = "Starting", f"no instance takes {'reads' if secondary else 'writes'} yet"
     return {
         "engine": spec.engine,
-        "likeAurora": spec.like_aurora,
+        "likeAurora": entry.state.like_aurora,
         "writer": writer,
         "readers": f"{len(serving) - bool(writer)}/{wanted if secondary else max(wanted - 1, 0)}",
         "instances": len(serving),

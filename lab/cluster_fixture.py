@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import shutil
 import stat
@@ -20,8 +21,8 @@ from boreal.local.data_dir import delete_files
 from boreal.local.fleet import ENGINE
 from boreal.local.ports import free_ports
 from boreal.local.processes import LocalProcesses
-from boreal.model import like_aurora
 from boreal.names import CONTROL, INSTANCE_NAMES
+from boreal.operations import like_aurora
 from boreal.operations.lifecycle import bring_up, take_down
 from boreal.operations.up_options import UpOptions
 from boreal_launcher import AS_MODULE
@@ -98,10 +99,9 @@ def temporary_regions(
     experiment: Experiment, spec: RegionsSpec, display: Display
 ) -> Iterator[GlobalDeployment]:
     """A new global cluster that is deleted afterwards."""
-    is_like_aurora = like_aurora.of_new_fleet(os.environ, asked=experiment.like_aurora)
     options = (
         f"--engine={experiment.engine or POSTGRES}",
-        "--like-aurora" if is_like_aurora else "--no-like-aurora",
+        *{None: (), True: ("--like-aurora",), False: ("--no-like-aurora",)}[experiment.like_aurora],
         f"--readers={experiment.readers}",
         *((f"--cache-size={experiment.cache_bytes}",) if experiment.cache_bytes else ()),
         *(f"--setting={each}" for each in _settings(experiment)),
@@ -147,7 +147,8 @@ def _watchdog(directory: Path) -> subprocess.Popen[bytes]:
 def existing(data_dir: Path, experiment: Experiment, display: Display) -> Iterator[Deployment]:
     """Lock a running local cluster for an experiment. Raises BadUsage if it has too few readers."""
     config = cluster.load(data_dir)
-    _check_mode(experiment, is_like_aurora=config.like_aurora)
+    if experiment.like_aurora is not None:
+        _check_mode(experiment, is_like_aurora=asyncio.run(like_aurora.of_cluster(config)))
     _check_readers(experiment, len(config.compute), f"`boreal add-reader{where_option(data_dir)}`")
     with _exclusive(data_dir):
         _undo_local(config)
@@ -222,7 +223,8 @@ def _check_mode(experiment: Experiment, *, is_like_aurora: bool) -> None:
     if experiment.like_aurora not in {None, is_like_aurora}:
         raise BadUsage(
             f"the cluster is {'' if is_like_aurora else 'not '}like Aurora, and {experiment.name} "
-            "asks for the other mode. Let it make a cluster of its own"
+            "asks for the opposite. Change the setting boreal.like_aurora, or let the experiment "
+            "make a cluster of its own"
         )
 
 

@@ -62,10 +62,8 @@ class Family:
     """The family's default settings, where they differ from those of the server release that
     runs.
     """
-    defaults: Mapping[bool, Mapping[str, str]] = field(default_factory=dict, hash=False)
-    """The default settings that the family's instances choose by their version, keyed by
-    `ClusterSpec.like_aurora`.
-    """
+    defaults: Mapping[str, str] = field(default_factory=dict, hash=False)
+    """The default settings that the family's instances choose by their version."""
     runs: str
     """The server release that really runs, whichever of the family's versions is asked for."""
     catalog_major: int = 0
@@ -174,8 +172,5 @@ class EngineParameters(Protocol):
     def check(self, stored: Mapping[str, str], chosen: Mapping[str, str]) -> None:
         """Raise BadUsage if a group with the `stored` values cannot take the `chosen` ones."""
 
-    def listing(self, values: Mapping[str, str], *, like_aurora: bool) -> list[Parameter]:
-        """All parameters of a parameter group that sets `values`, sorted by name.
-
-        The defaults are those of a cluster with or without `--like-aurora`, as `like_aurora` says.
-        """
+    def listing(self, values: Mapping[str, str]) -> list[Parameter]:
+        """All parameters of a parameter group that sets `values`, sorted by name."""

@@ -44,7 +44,7 @@ class MysqlParameters:
         """Raise BadUsage for a parameter that cannot be changed, or an invalid value."""
         settings.admit({setting_name(name): value for name, value in chosen.items()})
 
-    def listing(self, values: Mapping[str, str], *, like_aurora: bool) -> list[Parameter]:
+    def listing(self, values: Mapping[str, str]) -> list[Parameter]:
         """The modifiable parameters, sorted by name."""
         return [
             Parameter(
@@ -58,10 +58,6 @@ class MysqlParameters:
             )
             for name, each in sorted(PARAMETERS.items())
         ]
-
-
-def _defaults(version: str) -> dict[bool, dict[str, str]]:
-    return {mode: defaults_of(version, like_aurora=mode) for mode in (False, True)}
 
 
 def _check_database(name: str) -> None:
@@ -145,7 +141,7 @@ ENGINE: Final = Engine(
             versions=tuple(map(aurora_versions.engine_version, aurora_versions.VERSION_3)),
             # As on Aurora. After a start, caching_sha2_password needs TLS or a driver's option.
             settings={"authentication_policy": "*:mysql_native_password"},
-            defaults=_defaults(aurora_versions.VERSION_3[-1]),
+            defaults=defaults_of(aurora_versions.VERSION_3[-1]),
         ),
         Family(
             runs="MySQL 8.4",
@@ -153,7 +149,7 @@ ENGINE: Final = Engine(
             major="8.4",
             accepted=re.compile(r"8\.4(\.mysql_aurora\.8\.4\.\d{1,2})?", re.ASCII),
             versions=(aurora_versions.engine_version(aurora_versions.NEWEST),),
-            defaults=_defaults(aurora_versions.NEWEST),
+            defaults=defaults_of(aurora_versions.NEWEST),
         ),
     ),
     port=3306,

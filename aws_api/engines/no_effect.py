@@ -140,12 +140,7 @@ PARAMETERS: Final[Mapping[str, Mapping[str, Parameter]]] = {
         ("rds.logical_wal_cache", f"2048,0-{_INT_MAX}"),
         is_static=False,
     ),
-    MYSQL: _table(
-        ("aurora_enhanced_binlog", "0,1"),
-        ("binlog_backup", "0,1"),
-        ("binlog_replication_globaldb", "0,1"),
-        *FIXED_IN_MYSQL.items(),
-    )
+    MYSQL: _table(*FIXED_IN_MYSQL.items())
     | _table(
         ("aurora_binlog_read_buffer_size", "5242880,8192-536870912"),
         ("aurora_binlog_replication_max_yield_seconds", "0,0-36000"),

@@ -19,6 +19,7 @@ from boreal.engines.postgres.installation import BUNDLED
 from boreal.engines.postgres.trial_start import Setting
 from boreal.engines.versions import release_of
 from boreal.errors import BadUsage
+from boreal.model import like_aurora
 from boreal.model.capacity import DEFAULT_SCALE_DOWN_S, MAX_SCALE_DOWN_S, SCALE_DOWN_SETTING
 from boreal.model.eviction import EVICTION_SETTING, MAX_EVICTION_MIB
 from boreal.model.regions import MAX_RPO_S, RPO_SETTING
@@ -37,7 +38,8 @@ _OF_THE_EXTENSION: Final = {
     )
     for name, context, default, description in (
         (settings.FORCE_SSL, "sighup", "0", "Refuses connections without TLS."),
-        (settings.LOGICAL_REPLICATION, "postmaster", "1", "Enables logical decoding."),
+        (settings.LOGICAL_REPLICATION, "postmaster", "0", "Enables logical decoding."),
+        (like_aurora.SETTING, "sighup", "1", "With 0, what Aurora refuses is only logged."),
         (settings.RESTRICT_PASSWORDS, "postmaster", "0", "Only rds_password may set passwords."),
         ("rds.allowed_extensions", "sighup", "*", "Lists the extensions that users may create."),
         ("rds.allowed_delegated_extensions", "superuser", "", "Those for rds_extension's members."),
@@ -108,7 +110,7 @@ class PostgresParameters:
         if unknown := sorted(chosen.keys() - self._known(values).keys()):
             raise BadUsage(f"{unknown[0]} cannot be changed: PostgreSQL has no such setting.")
 
-    def listing(self, values: Mapping[str, str], *, like_aurora: bool) -> list[Parameter]:
+    def listing(self, values: Mapping[str, str]) -> list[Parameter]:
         """All parameters of a group that sets these values, sorted by name."""
         known = self._known(values)
         defaults = {
@@ -116,7 +118,7 @@ class PostgresParameters:
             **{name: "" for name, each in known.items() if each.context == "internal"},
             **PREWARM,
             **settings.CRON_SETTINGS,
-            **defaults_of(self.major, values, like_aurora=like_aurora),
+            **defaults_of(self.major, values),
             settings.PRELOADED: ",".join(settings.preloaded(self._binaries(), "")),
         }
         return [_parameter(known[name], defaults) for name in sorted(known)]

@@ -15,7 +15,9 @@ from boreal.system.environment import own_conninfo
 _Session = psycopg.AsyncConnection[tuple[object, ...]]
 
 _MANAGERS: Final = sql.Identifier("rds_superuser")
-_IS_LIKE_AURORA: Final = "select where current_setting('boreal.like_aurora', true) = 'on'"
+_OWNS_TEMPLATE: Final = (
+    "select from pg_database where datname = 'template1' and pg_has_role(datdba, 'usage')"
+)
 _UNLOGGED: Final = (
     "set log_statement = none; set log_min_error_statement = panic;"
     " set log_min_duration_statement = -1; set log_min_duration_sample = -1;"
@@ -58,12 +60,10 @@ async def _create_role(session: _Session, name: str) -> bool:
     # So that the creating role may make it the owner of databases.
     await session.execute("set createrole_self_grant = 'set, inherit'")
     await session.execute(sql.SQL("create role {} login createdb createrole").format(role))
-    if (await session.execute(_IS_LIKE_AURORA)).rowcount:
-        await session.execute(sql.SQL("alter role {} valid until 'infinity'").format(role))
-        await session.execute(sql.SQL("grant {} to {}").format(_MANAGERS, role))
+    await session.execute(sql.SQL("alter role {} valid until 'infinity'").format(role))
+    await session.execute(sql.SQL("grant {} to {}").format(_MANAGERS, role))
+    if (await session.execute(_OWNS_TEMPLATE)).rowcount:
         await session.execute(sql.SQL("alter database template1 owner to {}").format(role))
-    else:
-        await session.execute(sql.SQL("grant {} to {} with admin option").format(_MANAGERS, role))
     await session.execute(
         sql.SQL("alter database {} owner to {}").format(sql.Identifier(DATABASE), role)
     )

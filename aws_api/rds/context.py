@@ -367,7 +367,7 @@ class RdsContext:
         return region if region in {*self.linked_regions(), *self.peers.by_region} else ""
 
     def like_aurora(self) -> bool:
-        """Whether the fleet's new clusters get Aurora's refusals and defaults."""
+        """Whether the fleet's new clusters refuse what Aurora refuses."""
         first = self.watched.entries.get(FIRST) if self.watched else None
         return not (first and first.spec.fleet.no_like_aurora)
 
@@ -376,7 +376,7 @@ class RdsContext:
 
         As on AWS, one that this API has created must ask for it, unless it is not like Aurora.
         """
-        must_ask = cluster.spec.like_aurora and fields_of(cluster.spec).resource_id
+        must_ask = cluster.state.like_aurora and fields_of(cluster.spec).resource_id
         enabled = bool(cluster.options.get("HttpEndpointEnabled", not must_ask))
         return enabled and not cluster.is_internal
 

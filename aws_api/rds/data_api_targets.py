@@ -52,7 +52,7 @@ async def target(
     if cluster.engine.catalog_name == MYSQL:
         return MysqlTarget(login=login, name=name)
     name = name or DATABASE
-    return PostgresTarget(dsn=dsn(login, name), name=name, strict=cluster.spec.like_aurora)
+    return PostgresTarget(dsn=dsn(login, name), name=name, strict=cluster.state.like_aurora)
 
 
 async def _cluster(context: RdsContext, arn: str) -> Cluster:

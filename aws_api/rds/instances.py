@@ -219,12 +219,9 @@ def _restart(context: RdsContext, spec: InstanceSpec, status: str) -> None:
 
 
 def restart_for_version(context: RdsContext, spec: ClusterSpec, former: str) -> None:
-    """Mark a cluster's instances for a restart if its Aurora MySQL version differs in its SQL
-    behaviour from the version `former`.
-    """
+    """Mark a cluster's instances for a restart unless its Aurora MySQL version is `former`."""
     before, now = (each or aurora_versions.NEWEST for each in (former, aurora_version_of(spec)))
-    is_major = aurora_versions.is_version_3(before) != aurora_versions.is_version_3(now)
-    if spec.power == ClusterSpec.RUNNING and (is_major or (spec.like_aurora and before != now)):
+    if spec.power == ClusterSpec.RUNNING and before != now:
         for instance in spec.instances:
             if not (instance.external or instance.deleting):
                 _restart(context, instance, UPGRADING)

@@ -6,11 +6,11 @@ import uuid
 from typing import Final
 
 from aws_api import names
-from aws_api.rds import filters, options, parameter_groups
-from aws_api.rds.attributes import fields_of
+from aws_api.rds import filters, options
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.integration_status import CREATING, Observed, join, observe, report
 from aws_api.rds.inventory import Inventory
+from aws_api.rds.parameter_groups import group_values
 from aws_api.rds.refusals import require_primary
 from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Integration
 from aws_api.rds.tagging import given_tags
@@ -55,17 +55,11 @@ async def create(context: RdsContext, parameters: Parameters) -> Result:
 
 
 async def _require_parameters(context: RdsContext, cluster: Cluster) -> None:
-    """Raise AwsError if a cluster that is like Aurora lacks a parameter that Aurora needs."""
-    if not cluster.spec.like_aurora:
-        return
-    engine = cluster.engine.catalog_name
-    required = required_parameters.FOR_INTEGRATION[engine]
-    if not fields_of(cluster.spec).resource_id:  # `boreal` has created it, without a group
-        required = required_parameters.for_integration(engine, {})
+    """Raise AwsError if a cluster lacks a parameter that an integration's source needs."""
     settings = await context.control.of(cluster.spec.name).change_settings({}, ())
-    # Only the group has the parameters that do not reach the server.
-    values = {each.name: each.value for each in settings}
-    values = parameter_groups.group_values(context, cluster) | values
+    # A stored group may have parameters that were no settings when it was applied.
+    values = group_values(context, cluster) | {each.name: each.value for each in settings}
+    required = required_parameters.for_integration(cluster.engine.catalog_name, values)
     if lacking := [f"{x}={y}" for x, y in required_parameters.lacking(required, values).items()]:
         raise AwsError(
             "InvalidParameterCombination",

@@ -19,7 +19,7 @@ from aws_api.rds.tagging import given_tags
 from aws_api.records import Group
 from aws_api.wire.errors import AwsError
 from boreal.client.blue_green import read_only_settings
-from boreal.engines import MYSQL, volume_engine
+from boreal.engines import MYSQL, former_defaults, volume_engine
 from boreal.errors import BorealError
 from boreal.model import name_case
 from boreal.observability import logs
@@ -67,6 +67,11 @@ async def apply_group(context: RdsContext, cluster: Cluster) -> None:
     of_any_group = {name for each in groups for name in each.values}
     of_any_group |= {name for each in cluster.engine.families for name in each.settings}
     of_any_group.discard(name_case.SETTING)  # see check_name_case
+    if not cluster.state.like_aurora:  # no group gave it what the migration of its defaults wrote
+        listed = await context.control.of(cluster.spec.name).change_settings({}, ())
+        of_any_group -= former_defaults.among(
+            cluster.spec.engine, {x.name: x.value for x in listed}
+        )
     if cluster.spec.green_of:
         of_any_group -= read_only_settings(cluster.spec).keys()
     await _change_settings(context, cluster.spec.name, chosen, of_any_group - chosen.keys())
@@ -89,7 +94,7 @@ async def check_name_case(context: RdsContext, cluster: Cluster, group: str) -> 
     A group that does not set it fits any cluster. On Aurora it stands for 0.
     """
     values = _find_or_default(context, CLUSTER, group).values
-    is_implied = cluster.spec.like_aurora and cluster.engine.catalog_name == MYSQL
+    is_implied = cluster.state.like_aurora and cluster.engine.catalog_name == MYSQL
     if name_case.SETTING not in values and not is_implied:
         return
     listed = await context.control.of(cluster.spec.name).change_settings({}, ())
@@ -372,37 +377,26 @@ class ParameterGroups:
 
     async def _parameters(self, context: RdsContext, parameters: Parameters) -> Result:
         group = _find_or_default(context, self._kind, parameters[self._name])
-        shown = await _listing(context, group, like_aurora=await self._mode_of(context, group))
+        shown = await _listing(context, group)
         source = parameters.get("Source")
         return {"Parameters": [each for each in shown if source in {None, each["Source"]}]}
 
     async def _engine_defaults(self, context: RdsContext, parameters: Parameters) -> Result:
         _, family = engines.family_named(parameters["DBParameterGroupFamily"])
         group = _default(self._kind, family)
-        shown = await _listing(context, group, like_aurora=context.like_aurora())
+        shown = await _listing(context, group)
         return {"EngineDefaults": {"DBParameterGroupFamily": family.name, "Parameters": shown}}
 
-    async def _mode_of(self, context: RdsContext, group: Group) -> bool:
-        """Whether a parameter group is shown with the defaults of `--like-aurora` or with Boreal's.
 
-        A custom group whose clusters all have one mode shows that mode's. Any other group shows
-        those that a new cluster would get.
-        """
-        name = group.name.partition(":")[2]
-        users = [] if name.startswith("default.") else await _users(context, self._kind, name)
-        modes = {_cluster_of(each).spec.like_aurora for each in users}
-        return modes.pop() if len(modes) == 1 else context.like_aurora()
-
-
-async def _listing(context: RdsContext, group: Group, *, like_aurora: bool) -> list[Result]:
+async def _listing(context: RdsContext, group: Group) -> list[Result]:
     """All parameters of a group, as RDS describes them."""
     listing = _parameters_of(context, group).listing
-    known = await asyncio.to_thread(listing, group.values, like_aurora=like_aurora)
+    known = await asyncio.to_thread(listing, group.values)
     known = sorted(
         [*known, *no_effect.PARAMETERS[_engine_of(group)].values()], key=lambda x: x.name
     )
     _, family = engines.family_named(group.family)
-    defaults = {**family.defaults.get(like_aurora, {}), **family.settings}
+    defaults = {**family.defaults, **family.settings}
     known = [
         replace(x, default=defaults.get(no_effect.setting_name(x.name), x.default)) for x in known
     ]

@@ -34,11 +34,9 @@ from aws_api.rds.refusals import require_monitoring_role, require_runtime
 from aws_api.rds.resources import Cluster, Database, key_of
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
-from boreal.engines import POSTGRES, locales
 from boreal.errors import BadUsage
 from boreal.model.password_salt import new_salt, set_salt
 from boreal.names import FIRST
-from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Origin
 
 Step = Callable[[Cluster], Awaitable[None]]
@@ -250,8 +248,6 @@ async def create_empty(
     )
     spec.encrypted = given.get("StorageEncrypted", False)
     set_salt(spec, new_salt())  # also for a master user `boreal`, until it has its own password
-    if spec.engine == POSTGRES:
-        spec.locale = locales.choose(locales.AURORA, spec.engine, logs.Log().warning)
     password, managed = master_user.chosen_password(parameters)
     return await create_cluster(
         context, spec, password, managed=managed, needs_setup=True, then=then

@@ -177,7 +177,6 @@ async def _restore(
         database=database,
     )
     spec.origin.CopyFrom(origin)
-    spec.like_aurora = source.spec.like_aurora
     complete_salt(spec, [source.spec])
     if origin.HasField("archive"):
         ask_for_build(spec, last_build_of(source.spec, spec.major))

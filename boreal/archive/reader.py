@@ -15,6 +15,7 @@ from boreal.archive.history import History
 from boreal.archive.objects import Archive, parsed, prefetched, settings_name, volumes_of
 from boreal.archive.plan import Piece, Plan, plan_for
 from boreal.archive.target import find_end
+from boreal.engines.former_defaults import migrated
 from boreal.errors import DamagedObject, Internal, MissingObject, NewerFormat, WrongMasterKey
 from boreal.model.former_majors import engine_of_volume
 from boreal.quorum import Lineage
@@ -59,7 +60,8 @@ class ObjectReader:
         record = self._history.record
         name = settings_name(record.spec.uid)
         data = await self._archive.decode(name, record.settings, encrypted=self._encrypted)
-        return dict(parsed(pb.ArchivedSettings, name, data).settings)
+        settings = dict(parsed(pb.ArchivedSettings, name, data).settings)
+        return settings if record.spec.aurora_defaults else migrated(record.spec.engine, settings)
 
     async def wal(self, piece: Piece) -> WalChunk:
         """Read and check a WAL object, and return the range of it that `piece` selects."""

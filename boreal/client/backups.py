@@ -171,7 +171,6 @@ def restore_spec(
         engine=backup.spec.engine,
         major=major_at(backup.spec, origin.unix_us or (0 if origin.lsn else latest_us)),
         encrypted=bool(backup.master_key),
-        like_aurora=backup.spec.like_aurora or None,  # a merge must not turn a request off
     )
     ask_for_build(spec, last_build_of(backup.spec, spec.major))
     ask_for_aurora_version(spec, aurora_version_of(backup.spec))

@@ -92,14 +92,9 @@ def choose(name: str, engine: str, warn: Callable[[str], None]) -> str:
     return name
 
 
-def of_new_cluster(
-    name: str | None, engine: str, warn: Callable[[str], None], *, like_aurora: bool
-) -> str:
-    """Choose and check a new cluster's locale; "" stands for the default.
-
-    Without a `name`, a PostgreSQL cluster with `like_aurora` gets Aurora's.
-    """
-    name = name or (AURORA if like_aurora and engine == POSTGRES else "")
+def of_new_cluster(name: str | None, engine: str, warn: Callable[[str], None]) -> str:
+    """Choose and check a new cluster's locale: `name`, or else Aurora's. MySQL has none."""
+    name = name or (AURORA if engine == POSTGRES else "")
     return name and choose(name, engine, warn)
 
 

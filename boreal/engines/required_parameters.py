@@ -7,27 +7,26 @@ from typing import Final
 
 from boreal.engines import MYSQL, POSTGRES
 from boreal.engines.mysql import binlog
+from boreal.model import like_aurora
 
-_ONLY_IN_GROUPS: Final = {
-    "aurora_enhanced_binlog": "1",
-    "binlog_backup": "0",
-    "binlog_replication_globaldb": "0",
+_FOR_INTEGRATION: Final = {
+    POSTGRES: {"rds.logical_replication": "1"},
+    MYSQL: {"binlog_format": "ROW", "binlog_row_metadata": "FULL"},
 }
-"""The required parameters that are no settings of the server, so only a group has them."""
-FOR_INTEGRATION: Final = {
+_FOR_INTEGRATION_ON_AURORA: Final = {
     POSTGRES: {
-        "rds.logical_replication": "1",
         "aurora.enhanced_logical_replication": "1",
         "aurora.logical_replication_backup": "0",
         "aurora.logical_replication_globaldb": "0",
     },
     MYSQL: {
-        **_ONLY_IN_GROUPS,
-        "binlog_format": "ROW",
-        "binlog_row_metadata": "FULL",
+        "aurora_enhanced_binlog": "1",
+        "binlog_backup": "0",
+        "binlog_replication_globaldb": "0",
     },
 }
-"""The cluster parameters that Aurora requires of an integration's source, by engine.
+"""The parameters that Aurora also requires of an integration's source, and that have no effect in
+Boreal.
 
 See https://docs.aws.amazon.com/AmazonRDS/latest/AuroraUserGuide/zero-etl.setting-up.html
 """
@@ -44,9 +43,10 @@ def for_blue_green(engine: str, values: Mapping[str, str]) -> dict[str, str]:
     return {"binlog_format": values["binlog_format"] if binlog.is_enabled(values) else "ROW"}
 
 
-def for_integration(engine: str, _values: Mapping[str, str]) -> dict[str, str]:
-    """The server's settings that an integration's source needs, whatever its present values."""
-    return {x: y for x, y in FOR_INTEGRATION[engine].items() if x not in _ONLY_IN_GROUPS}
+def for_integration(engine: str, values: Mapping[str, str]) -> dict[str, str]:
+    """The parameters that an integration's source needs, given its present `values`."""
+    of_aurora = _FOR_INTEGRATION_ON_AURORA[engine] if like_aurora.is_on(values) else {}
+    return _FOR_INTEGRATION[engine] | of_aurora
 
 
 def lacking(required: Mapping[str, str], values: Mapping[str, str]) -> dict[str, str]:

@@ -100,8 +100,6 @@ class ClusterConfig:
     """The cluster's database engine, as in the catalog. It never changes."""
     major: int = 0
     """The cluster's `ClusterSpec.major`. The local runtime updates it at a major upgrade."""
-    like_aurora: bool = False
-    """Whether the cluster has Aurora's refusals and defaults, as in the catalog."""
     aurora_version: str = ""
     """The version of Aurora MySQL that the cluster's user asked for, as in the catalog."""
     encrypt: bool = False
@@ -313,6 +311,7 @@ def load(data_dir: Path) -> ClusterConfig:
         raw = json.loads(path.read_text())
         for name in ("pending_capacity", "retention_pending"):  # pending_change.of_earlier_release
             raw.pop(name, None)
+        raw.pop("like_aurora", None)  # release 1.2 has stored a copy of the catalog's value
         shared = {each.name: raw.pop(each.name) for each in fields(FleetConfig) if each.name in raw}
         unknown = raw.keys() - {each.name for each in fields(ClusterConfig)}
         if unknown:

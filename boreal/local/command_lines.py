@@ -137,7 +137,6 @@ def _control_options(config: ClusterConfig) -> tuple[str, ...]:
         f"--launch={config.data_dir}",
         f"--engine={config.engine}",
         *_option("engine-version", _engine_version(config)),
-        "--like-aurora" if config.like_aurora else "--no-like-aurora",
         *((f"--region={config.fleet.region}",) if config.fleet.region != DEFAULT_REGION else ()),
         *((f"--secondary-of={config.fleet.secondary_of}",) if config.fleet.secondary_of else ()),
         *_option("replace-after", config.fleet.replace_after_s),

@@ -39,17 +39,15 @@ def checked_source(
     return Checked(source=source, method=method, findings=source.check())
 
 
-def check_settings(
-    checked: Checked, major: Major, aurora_version: str, *, like_aurora: bool
-) -> Sequence[Finding]:
+def check_settings(checked: Checked, major: Major, aurora_version: str) -> Sequence[Finding]:
     """Compare a running server's settings with those that a new cluster of this kind gets."""
     source = checked.source
     is_refused = any(each.severity is Severity.REFUSED for each in checked.findings)
     if is_refused or not isinstance(source, LiveSource):  # it may not even be readable
         return ()
     if source.engine == MYSQL:
-        return source.check_settings(mysql_defaults(aurora_version, like_aurora=like_aurora))
-    return source.check_settings(postgres_defaults(major, {}, like_aurora=like_aurora))
+        return source.check_settings(mysql_defaults(aurora_version))
+    return source.check_settings(postgres_defaults(major, {}))
 
 
 def open_source(

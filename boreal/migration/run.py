@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
+from collections.abc import Mapping
 from copy import deepcopy
 from functools import partial
 
@@ -58,7 +59,7 @@ def begin(
     capacity: CapacityRange | None = None,
     major: int = 0,
     aurora_version: str = "",
-    like_aurora: bool,
+    settings: Mapping[str, str],
 ) -> str:
     """Create the cluster and copy a checked source into it; return its connection string.
 
@@ -69,13 +70,16 @@ def begin(
     spec.backup_retention_days = default_retention(destination.place, retention_days)
     set_range(spec, capacity)
     ask_for_aurora_version(spec, aurora_version)
-    spec.like_aurora = like_aurora
     if method is Method.PHYSICAL:
         spec.origin.physical_import = True
-    elif like_aurora and spec.engine == POSTGRES:
+    elif spec.engine == POSTGRES:
         spec.locale = locales.DEFAULT  # the checks have told the user that `postgres` gets this one
     pause_after_s = choose_pause_after_s(spec, destination.runtime(), pause_after_s)
-    attempt = partial(_attempt, destination, source, given, spec, port, pause_after_s, reporter)
+    if isinstance(source, ConfiguredSource):
+        settings = {**source.initial_settings(), **settings}
+    attempt = partial(
+        _attempt, destination, source, given, spec, settings, port, pause_after_s, reporter
+    )
     for _ in range(_ATTEMPTS - 1):
         try:
             return attempt()
@@ -89,6 +93,7 @@ def _attempt(
     source: Source,
     given: str,
     spec: ClusterSpec,
+    settings: Mapping[str, str],
     port: int | None,
     pause_after_s: int,
     reporter: Reporter,
@@ -119,7 +124,7 @@ def _attempt(
 
     interrupt_on_termination()  # a slot that is left behind fills the source's disk
     try:
-        dsn = _create(destination, source, spec, port, reporter)
+        dsn = _create(destination, spec, settings, port, reporter)
         if record.live:
             destination.keep_source(given)
         job = destination.job(reporter)
@@ -140,12 +145,11 @@ def _attempt(
 
 def _create(
     destination: Destination,
-    source: Source,
     spec: ClusterSpec,
+    settings: Mapping[str, str],
     port: int | None,
     reporter: Reporter,
 ) -> str:
-    settings = source.initial_settings() if isinstance(source, ConfiguredSource) else {}
     entry = clusters.add(destination.place, spec, port, 0, reporter, settings)
     if spec.origin.physical_import:  # it serves no SQL until the cut-over
         return destination.dsn(entry)

@@ -19,7 +19,6 @@ from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs
 from boreal.local.data_dir import delete_files
 from boreal.local.processes import LocalProcesses
-from boreal.model import like_aurora
 from boreal.names import FIRST, PUBLISHED_PORT, check_name
 from boreal.operations.engine_choice import check_prerequisites
 from boreal.operations.pausing import choose_pause_after_s
@@ -63,26 +62,6 @@ def check_running(place: Place) -> None:
         running_release.check(place.fleet.directory)
 
 
-def mode_of_new(place: Place, spec: ClusterSpec) -> bool:
-    """Whether the fleet would make a new cluster with this spec like Aurora."""
-
-    async def first() -> CatalogEntry:
-        async with connect(place) as control:
-            return await of_control_plane(control.catalog.get(FIRST), place)
-
-    return like_aurora.of_new_cluster(spec, asyncio.run(first()).spec.fleet)
-
-
-async def set_default_mode(place: Place, *, is_like_aurora: bool) -> None:
-    """Choose whether the fleet's new clusters are like Aurora, unless they ask for a mode."""
-
-    def change(spec: ClusterSpec) -> None:
-        spec.fleet.no_like_aurora = not is_like_aurora
-
-    async with connect(place) as control:
-        await of_control_plane(control.catalog.update(FIRST, change), place)
-
-
 def add(
     place: Place,
     spec: ClusterSpec,
@@ -103,9 +82,7 @@ def add(
         installation = spec.build.source or installation_for(place, spec.engine, spec.major)
         check_prerequisites(spec.engine, installation, place.fleet.engine_dir)
         if not spec.HasField("origin"):
-            spec.locale = locales.of_new_cluster(
-                spec.locale, spec.engine, reporter.notice, like_aurora=mode_of_new(place, spec)
-            )
+            spec.locale = locales.of_new_cluster(spec.locale, spec.engine, reporter.notice)
 
     async def added() -> CatalogEntry:
         async with connect(place) as control:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from contextlib import suppress
 from pathlib import Path
 
@@ -21,7 +20,7 @@ from boreal.errors import BadUsage
 from boreal.local import builds, cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.fleet import ENGINE
-from boreal.model import aurora_versions, like_aurora
+from boreal.model import aurora_versions
 from boreal.names import (
     ENGINE_TITLES,
     FIRST,
@@ -98,26 +97,6 @@ def _fixed_by(options: UpOptions, before: ClusterConfig | None) -> ClusterConfig
     return cluster.load(options.secondary_of.absolute())
 
 
-def mode_of(existing: ClusterConfig | None, reporter: Reporter, *, asked: bool | None) -> bool:
-    """Whether the cluster of `boreal up` is like Aurora. An existing one keeps its mode.
-
-    Raises BadUsage if that is asked of one that is not, because its tests would prove nothing.
-    """
-    if not existing:
-        return like_aurora.of_new_fleet(os.environ, asked=asked)
-    if asked not in {None, existing.like_aurora}:
-        option = "--like-aurora" if asked else "--no-like-aurora"
-        message = (
-            f"this cluster is {'not ' if asked else ''}like Aurora, and a cluster keeps its mode. "
-            f"Make another one with `boreal create{cluster.where_option(existing.fleet.directory)} "
-            f"NAME {option}`, or choose another --data-dir"
-        )
-        if asked:
-            raise BadUsage(message)
-        reporter.notice(message)
-    return existing.like_aurora
-
-
 def locale_of(
     options: UpOptions, engine: str, before: ClusterConfig | None, reporter: Reporter
 ) -> str:
@@ -128,8 +107,7 @@ def locale_of(
         if options.locale:
             reporter.notice("--locale is only for a new, empty cluster; this one keeps its locale")
         return ""
-    mode = mode_of(None, reporter, asked=options.like_aurora)
-    return locales.of_new_cluster(options.locale, engine, reporter.notice, like_aurora=mode)
+    return locales.of_new_cluster(options.locale, engine, reporter.notice)
 
 
 def first_postgres(options: UpOptions, before: ClusterConfig | None) -> str:

@@ -54,6 +54,7 @@ from boreal.operations.backups import await_replicator_tasks, check_archive, ren
 from boreal.operations.capacity import set_capacity
 from boreal.operations.interrupt import on_interrupt
 from boreal.operations.key_rotation import restart_with_key
+from boreal.operations.like_aurora import set_for_cluster
 from boreal.operations.prepare import prepare_config
 from boreal.operations.regions import joining, leaving
 from boreal.operations.regions.membership import is_secondary
@@ -103,6 +104,8 @@ def bring_up(options: UpOptions, reporter: Reporter | None = None) -> ClusterCon
             config = start.run()
             restart_with_key(config, processes, reporter)
             asyncio.run(_send_options(config, options, pending))
+            if options.like_aurora is not None:
+                asyncio.run(set_for_cluster(config, reporter, asked=options.like_aurora))
             serve_if_used(config)
     # Only then does the replicator have this command's credentials.
     if config.fleet.archive_url and (options.archive_url or renewed or REPLICATOR in start.started):

@@ -67,6 +67,4 @@ async def dropped_by_settings(
     values = [value for name, _, value in changes if name.strip().lower() == LOGICAL_REPLICATION]
     if not values or is_on(values[-1].strip()):
         return []
-    async with connect(place) as control:
-        entry = await of_control_plane(control.catalog.get(place.name), place)
-    return await of_cluster(place) if entry.spec.like_aurora else []  # others always decode
+    return await of_cluster(place)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 from collections.abc import Sequence
 from dataclasses import replace
@@ -29,6 +30,7 @@ from boreal.local.fleet import ENGINE, MASTER_KEY
 from boreal.local.pending_change import PendingChange
 from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
+from boreal.model import like_aurora
 from boreal.model.regions import DEFAULT_REGION
 from boreal.names import (
     CONTROL,
@@ -47,7 +49,6 @@ from boreal.operations.engine_choice import (
     first_postgres,
     locale_of,
     major_of,
-    mode_of,
     mysql_of,
     postgres_of,
 )
@@ -90,7 +91,6 @@ def prepare_config(
     """
     before = former(options.data_dir)
     engine = engine_of(options.engine, before)
-    like_aurora = mode_of(before, reporter, asked=options.like_aurora)
     postgres, mysql = postgres_of(options, before), mysql_of(options, before)
     engine_dir = before.fleet.engine_dir if before else options.data_dir
     allow, had = options.allow_untested, before.fleet if before else None
@@ -109,8 +109,7 @@ def prepare_config(
     config = _with_storage(config, options, processes, reporter)
     config = _with_fleet_options(config, options).with_fleet(postgres=postgres, mysql=mysql)
     config = _with_retention(config, options, before)
-    config = replace(config, engine=engine, major=major, like_aurora=like_aurora)
-    config = replace(config, aurora_version=version)
+    config = replace(config, engine=engine, major=major, aurora_version=version)
     copies = config.fleet.page_copies
     config = _with_same_key(config, options) if before else _with_first_key(config, options)
     has_key = _check_key(config, reporter)
@@ -219,6 +218,9 @@ def change_asked_for(
         change = replace(change, capacity=options.capacity)
     if before and options.like_aurora is not None:
         change = replace(change, like_aurora=options.like_aurora)
+    if not (before or like_aurora.of_new_fleet(os.environ, asked=options.like_aurora)):
+        opt_out = {} if options.secondary_of else like_aurora.as_settings(asked=False)
+        change = replace(change, like_aurora=False, settings=opt_out)
     has_new_archive = before and fleet.archive_url != before.fleet.archive_url
     if options.retention_days is not None or has_new_archive:
         change = replace(change, default_retention_days=fleet.retention_days)
@@ -226,7 +228,7 @@ def change_asked_for(
         change = replace(change, retention_days=options.retention_days)
     if not control_plane_runs(config):  # one that runs has its instances check them first
         settings = dict(options.settings)
-        if before and config.like_aurora and not is_on(settings.get(LOGICAL_REPLICATION, "on")):
+        if before and not is_on(settings.get(LOGICAL_REPLICATION, "on")):
             del settings[LOGICAL_REPLICATION]  # a writer must first tell which slots that drops
         change = replace(change, settings={**change.settings, **settings})
     return change

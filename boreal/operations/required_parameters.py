@@ -29,13 +29,13 @@ async def provide(
     Raises BadUsage if they are not restarted.
 
     The cluster is that of `place`, or the one in its fleet with this DBClusterIdentifier. Nothing
-    is done if it does not exist or is not like Aurora.
+    is done if it does not exist.
     """
     async with connect(place) as control:
         listing = await of_control_plane(control.catalog.listing(), place)
         for spec in (each.spec for each in listing.entries if not each.spec.snapshot):
             found = identifier_of(spec) if identifier else spec.name
-            if spec.like_aurora and found == (identifier.lower() or place.name or FIRST):
+            if found == (identifier.lower() or place.name or FIRST):
                 async with control.catalog.hold(spec.name):
                     await _provide(control, spec, required, agrees, reporter)
 

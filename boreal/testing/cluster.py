@@ -17,7 +17,6 @@ from boreal.local import cluster
 from boreal.local.command_lines import check_name
 from boreal.local.ports import free_ports
 from boreal.local.processes import LocalProcesses
-from boreal.model import like_aurora
 from boreal.model.capacity import CapacityRange
 from boreal.names import DEFAULT_TIER
 from boreal.operations import current, instances, lifecycle, logical_slots, rehearsal
@@ -55,11 +54,11 @@ class Cluster:
         default, or "mysql". PostgreSQL's `engine_version` is "17", the default, "16", "18" or a
         build such as "18.6+postgis". MySQL's is "8.4", the default, "3" or a release of Aurora such
         as "3.08.2". The default `locale` is Aurora's, "en_US.UTF-8". `settings` are the
-        server's. With a `capacity` such as "0.5:16" its instances are serverless. The cluster has
-        Aurora's refusals and defaults, unless `like_aurora` is False.
+        server's. With a `capacity` such as "0.5:16" its instances are serverless. With
+        `like_aurora=False`, what Aurora refuses is only logged.
 
         With `secondary_of`, which must be running by the start, it is a secondary of that cluster
-        in `region`, and has its engine and mode. Without readers it is then headless.
+        in `region`, and has its engine and settings. Without readers it is then headless.
         """
         self._capacity = None if capacity is None else CapacityRange.parse(capacity)
         self._region = region
@@ -232,10 +231,9 @@ class Cluster:
 
 def bring_up(options: UpOptions) -> None:
     """Start a throwaway fleet."""
-    is_like_aurora = like_aurora.of_new_fleet(os.environ, asked=options.like_aurora)
-    if is_like_aurora and not (options.locale or options.secondary_of):
+    if not (options.locale or options.secondary_of):
         # Only for the warning about a missing locale, which nobody would see otherwise.
-        locales.of_new_cluster(None, options.engine or POSTGRES, warnings.warn, like_aurora=True)
+        locales.of_new_cluster(None, options.engine or POSTGRES, warnings.warn)
     lifecycle.bring_up(options)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from dataclasses import dataclass
 
@@ -11,6 +12,7 @@ from boreal.errors import BadUsage
 from boreal.local.cluster import ClusterConfig
 from boreal.model import aurora_versions, like_aurora
 from boreal.names import ENGINE_TITLES
+from boreal.operations.like_aurora import of_cluster
 from boreal.system.environment import own_conninfo
 
 
@@ -28,9 +30,9 @@ class Requirements:
     def accepts_default_fleet(self, first: ClusterConfig) -> bool:
         """Whether a running fleet that nobody has named may be used, given its first cluster."""
         mode = like_aurora.of_new_fleet(os.environ, asked=self.like_aurora)
-        if self.engine_version or self.locale or mode != first.like_aurora:
+        if self.engine_version or self.locale or self.engine not in {None, first.engine}:
             return False
-        return self.engine in {None, first.engine}
+        return mode == _is_like_aurora(first)
 
     def check(self, clone: ClusterConfig) -> None:
         """Raise BadUsage unless a running clone has the engine, major version, mode and locale."""
@@ -44,9 +46,9 @@ class Requirements:
         if asked and not aurora_versions.satisfies(clone.aurora_version, asked):
             found = f"has version {clone.aurora_version or aurora_versions.NEWEST} of Aurora MySQL"
             raise _mismatch(f"--boreal-engine-version is {asked}", found)
-        if self.like_aurora and not clone.like_aurora:
+        if self.like_aurora and not _is_like_aurora(clone):
             raise _mismatch("--boreal-like-aurora is set", "is not like Aurora")
-        if self.like_aurora is False and clone.like_aurora:
+        if self.like_aurora is False and _is_like_aurora(clone):
             raise _mismatch("--boreal-no-like-aurora is set", "is like Aurora")
         if self.locale:
             found = _locale_of(clone) if clone.engine == POSTGRES else ""
@@ -70,6 +72,10 @@ def _normalized(locale: str) -> str:
     the same.
     """
     return locale.replace("-", "").lower()
+
+
+def _is_like_aurora(config: ClusterConfig) -> bool:
+    return asyncio.run(of_cluster(config))
 
 
 def _mismatch(asked: str, found: str) -> BadUsage:

@@ -17,8 +17,7 @@ from boreal.migration.kinds import check_settings, checked_source
 from boreal.migration.record import Stage
 from boreal.migration.source import LiveSource, Method, Severity
 from boreal.model.capacity import CapacityRange
-from boreal.operations.clusters import mode_of_new
-from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+from boreal.model.like_aurora import as_settings
 from boreal_cli.common import agrees
 from boreal_cli.imports import view
 from boreal_cli.summary import Terminal
@@ -61,7 +60,6 @@ class Command:
         self.destination.check_available()
         if not check_only:
             self.destination.check_password()
-        like_aurora = mode_of_new(self.destination.place, ClusterSpec(like_aurora=like_aurora))
         # A dump's engine is not known yet, but only MySQL has such a version.
         engine = engine or (MYSQL if chosen_aurora_version(MYSQL, engine_version) else "")
         is_mysql = engine == MYSQL or self.given.lower().startswith(f"{MYSQL}://")
@@ -87,9 +85,7 @@ class Command:
         aurora_version = chosen_aurora_version(source.engine, engine_version)
         findings = [
             *checked.findings,
-            *check_settings(
-                checked, majors.numbered(major), aurora_version, like_aurora=like_aurora
-            ),
+            *check_settings(checked, majors.numbered(major), aurora_version),
         ]
         severities = {finding.severity for finding in findings}
         result = {
@@ -115,7 +111,7 @@ class Command:
             capacity=capacity,
             major=major if source.engine == POSTGRES else 0,
             aurora_version=aurora_version,
-            like_aurora=like_aurora,
+            settings=as_settings(asked=like_aurora),
             encrypt=encrypt,
             retention_days=retention_days,
             reporter=Terminal(err=self.as_json),

@@ -23,8 +23,8 @@ _UNSET = f"unset {' '.join(environment.COMPETING_AWS_VARIABLES)};\n"
 @click.option(
     "--like-aurora/--no-like-aurora",
     default=None,
-    help="Choose whether the fleet's new clusters have Aurora's refusals and defaults. Existing "
-    "clusters keep their mode.  [default: the previous value, initially --like-aurora]",
+    help="Choose whether the fleet's new clusters refuse what Aurora refuses, or only log it. "
+    "Existing clusters keep their setting.  [default: the previous value, initially --like-aurora]",
 )
 @click.option(
     "--others",
@@ -50,7 +50,8 @@ def aws_env(data_dir: Path, like_aurora: bool | None, others: str | None) -> Non
     from boreal.engines import locales
     from boreal.local.command_lines import control_plane_runs
     from boreal.operations.aws import serve
-    from boreal.operations.clusters import check_running, set_default_mode
+    from boreal.operations.clusters import check_running
+    from boreal.operations.like_aurora import set_for_new_clusters
 
     others = others and aws.check_others(others)
     config = cluster.load(data_dir)
@@ -58,7 +59,7 @@ def aws_env(data_dir: Path, like_aurora: bool | None, others: str | None) -> Non
     serve(config)
     for each in (config, *aws.linked(config.fleet.directory).values()):
         if like_aurora is not None and control_plane_runs(each):
-            asyncio.run(set_default_mode(each, is_like_aurora=like_aurora))
+            asyncio.run(set_for_new_clusters(each, asked=like_aurora))
         if others is not None and aws.port_of(each.fleet.directory):
             aws.set_others(each.fleet.directory, others)
     if not locales.encoding_of(locales.AURORA):  # as a comment, which is harmless in an `eval`

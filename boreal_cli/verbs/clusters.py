@@ -11,6 +11,7 @@ from boreal.client.recovery_target import FORMS, RecoveryTarget, When
 from boreal.engines import POSTGRES
 from boreal.errors import BadUsage
 from boreal.model.capacity import CapacityRange
+from boreal.model.like_aurora import as_settings
 from boreal.names import ENGINE_TITLES
 from boreal_cli.backup_options import ArchiveUrl, RetentionDays, master_key_option, retention_option
 from boreal_cli.capacity_options import capacity_option
@@ -196,14 +197,12 @@ def create(
 
     spec, place = new_spec(name, "", None), place_of(data_dir)
     spec.encrypted, spec.engine = encrypt, engine
-    if like_aurora is not None:
-        spec.like_aurora = like_aurora
     spec.major, spec.locale = chosen_major(engine, engine_version), locale or ""
     ask_for_build(spec, engine_version)
     ask_for_aurora_version(spec, chosen_aurora_version(engine, engine_version))
     spec.backup_retention_days = default_retention(place, retention)
     set_range(spec, capacity)
-    chosen = lookup(engine).settings.parse(settings)
+    chosen = as_settings(asked=like_aurora) | lookup(engine).settings.parse(settings)
     click.echo(run(place, spec, port, pause_with(capacity, pause_after), Terminal(), chosen))
 
 

@@ -49,15 +49,14 @@ version_option = click.option(
 locale_option = click.option(
     "--locale",
     metavar="NAME",
-    help="Sort text by this locale in a new PostgreSQL cluster.  "
-    "[default: Aurora's en_US.UTF-8; C.UTF-8 with --no-like-aurora]",
+    help="Sort text by this locale in a new PostgreSQL cluster.  [default: Aurora's en_US.UTF-8]",
 )
 like_aurora_option = click.option(
     "--like-aurora/--no-like-aurora",
     default=None,
-    help="Choose whether a new cluster refuses what Aurora refuses and has Aurora's defaults, or "
-    "only logs such statements. See docs/differences.md.  [default: as last given to `boreal up`, "
-    "initially --like-aurora]",
+    help="Choose whether the cluster refuses what Aurora refuses, or only logs it. This is the "
+    "setting boreal.like_aurora. `boreal up` also makes it the default for new clusters.  "
+    "[default: the fleet's, initially --like-aurora]",
 )
 init_option = click.option(
     "--init",
@@ -404,15 +403,17 @@ def _start_other(
 
     from boreal.operations.capacity import set_capacity
     from boreal.operations.clusters import directory, start
-    from boreal.operations.engine_choice import engine_of, mode_of
+    from boreal.operations.engine_choice import engine_of
+    from boreal.operations.like_aurora import set_for_cluster
     from boreal_cli.summary import Terminal
 
     config = cluster.load(directory(data_dir, name))
     engine_of(engine, config)
-    mode_of(config, Terminal(), asked=like_aurora)
     if capacity:
         asyncio.run(set_capacity(config, capacity))
     config = start(config, Terminal(), is_new=False)
+    if like_aurora is not None:
+        asyncio.run(set_for_cluster(config, Terminal(), asked=like_aurora))
     click.echo(config.reader_dsn if config.secondary else config.dsn)
 
 

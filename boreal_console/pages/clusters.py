@@ -142,7 +142,7 @@ def _name(tab: Tab, entry: CatalogEntry, lines: tuple[bool, ...]) -> Node:
 
 def _engine(entry: CatalogEntry) -> Node:
     title = ENGINE_TITLES.get(entry.spec.engine or POSTGRES, entry.spec.engine)
-    mode = "like Aurora" if entry.spec.like_aurora else ""
+    mode = "" if entry.state.like_aurora else "not like Aurora"
     notes = (entry.state.engine_version, mode, upgrades.summary(entry), blue_green.summary(entry))
     details = filter(None, notes)
     return node("div", title, node(".detail", " · ".join(details)))

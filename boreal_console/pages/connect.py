@@ -140,7 +140,7 @@ def _options(fleet: Fleet, entry: CatalogEntry) -> list[tuple[str, str]]:
     return [
         ("AWS identifier", identifier_of(spec)),
         ("Engine", f"{ENGINE_TITLES[spec.engine or POSTGRES]} {entry.state.engine_version}"),
-        ("Like Aurora", "yes" if spec.like_aurora else "no"),
+        ("Like Aurora", "yes" if entry.state.like_aurora else "no"),
         ("Master user", fleet.master_user(spec.name)),
         ("Encrypted", "yes" if entry.state.encrypted or spec.encrypted else "no"),
         ("Continuous backup", f"kept for {counted(days, 'day')}" if days else "off"),

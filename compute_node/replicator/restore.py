@@ -61,8 +61,6 @@ def _check_fit(spec: catalog_pb2.ClusterSpec, backup: BackupReader) -> None:
         raise BadUsage(f"the backup of {source.name} is of engine {theirs}, not {ours}")
     if backup.record.master_key and not spec.encrypted:
         raise BadUsage(f"the backup of {source.name} is encrypted, so {spec.name} must be too")
-    if spec.like_aurora and not source.like_aurora:
-        raise BadUsage(f"{source.name} is not like Aurora, and a restore keeps its mode")
 
 
 def bundles_to_store(ends: Sequence[Lsn]) -> list[Lsn]:
@@ -167,6 +165,5 @@ class Restore:
                 end_lsn=backup.end,
                 settings=backup.settings,
                 foreign=backup.record.fleet != self._job.context.fleet,
-                like_aurora=backup.record.spec.like_aurora,
             ),
         )

@@ -13,7 +13,7 @@ from control_plane.runtime.builds import Builds
 def stamp(spec: ClusterSpec, source: ClusterSpec | None, catalog: Catalog, builds: Builds) -> None:
     """Give a new spec its uid and the fields inherited from its source or the fleet, in place."""
     spec.uid, spec.generation, spec.created_unix_ms = new_uid(), 1, now_ms()
-    spec.pending = True
+    spec.pending = spec.aurora_defaults = True
     if source:
         spec.origin.source, spec.origin.source_uid = source.name, source.uid
         spec.encrypted = False
@@ -37,6 +37,5 @@ def own_snapshot(
     """Build the spec of a snapshot that the control plane takes itself, ignoring the quota."""
     spec = ClusterSpec(name=name, snapshot=True, origin=Origin(lsn=lsn))
     spec.engine, spec.major = source.engine, source.major
-    spec.like_aurora = source.like_aurora
     stamp(spec, source, catalog, builds)
     return spec

@@ -131,6 +131,9 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         spec.green_of = green_of
         entry = self.catalog.add(spec)
         Reconciler.start(self.catalog, self._runtime, entry)
+        is_copy = spec.HasField("origin") and not spec.origin.physical_import
+        if self.catalog.get(FIRST).spec.fleet.no_like_aurora and not is_copy:
+            settings = like_aurora.as_settings(asked=False)
         entry.service.store_settings(settings)
         await self._until(
             lambda: entry.dropped or not (entry.spec.pending or entry.spec.deleting),
@@ -304,11 +307,6 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         spec.engine = validation.engine_of(request, source)
         spec.major = validation.major_of(spec, source)
         self.builds.check_major(spec)
-        spec.like_aurora = (
-            validation.inherited_mode(spec, source)
-            if source
-            else like_aurora.of_new_cluster(spec, self.catalog.get(FIRST).spec.fleet)
-        )
         spec.locale = validation.locale_of(spec)
         spec = self._completed(spec, None)
         if not source:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from boreal.engines.versions import version_of
+from boreal.model import like_aurora
 from boreal.rpc.generated.catalog_pb2 import (
     CatalogEntry,
     ClusterSpec,
@@ -93,6 +94,7 @@ def describe(entry: Entry, builds: Sequence[EngineBuild]) -> CatalogEntry:
         last_served_writer=durable.last_served or "",
         restarts_in_place=entry.service.coordinator.output.restarts_in_place,
         quorum_problem=entry.service.storage.quorum_problem() if _may_commit(entry.spec) else "",
+        like_aurora=like_aurora.is_on(entry.service.settings),
         instances=instances,
         placement=entry.placement,
         held=entry.holds > 0,

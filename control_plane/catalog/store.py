@@ -20,7 +20,7 @@ from typing import Any, Final
 
 from google.protobuf import json_format
 
-from boreal.engines import POSTGRES
+from boreal.engines import POSTGRES, former_defaults
 from boreal.errors import BadUsage
 from boreal.names import FIRST
 from boreal.observability import logs
@@ -47,6 +47,7 @@ from control_plane.cluster.view import Replica, ReplicaKind, ReplicaStage
 from control_plane.cluster_service import ClusterService
 from control_plane.fleet.model import GroupId
 from control_plane.fleet.volumes import VolumeIndex, affects_index
+from control_plane.runtime.kubernetes_objects import options
 from control_plane.state_backend import LocalBackend, StateBackend
 
 STORE: Final = "control.db"
@@ -131,16 +132,6 @@ class Entry:
         self.spec = spec
         self.service.changed.notify()
 
-    def inherit_like_aurora(self) -> None:
-        """Turn on `like_aurora`, because the cluster's origin has turned out to have it.
-
-        The origin's mode was unknown when the entry was created. No server has run yet.
-        """
-        if not self.spec.like_aurora:
-            spec = deepcopy(self.spec)
-            spec.like_aurora = True
-            self.save(spec)
-
     def refuse(self, error: BadUsage) -> None:
         """Mark an entry that cannot be created for deletion, and keep `error` as the reason."""
         _log.warning("cluster not created", name=self.spec.name, why=error.message)
@@ -183,7 +174,9 @@ class Catalog:
         for entry in self:
             if not entry.spec.uid:
                 is_new = entry.spec.name == FIRST and not self.first.state.current.known_volumes
-                self._migrate(entry, first if is_new else None)
+                self._migrate(entry, (first or ClusterSpec()) if is_new else None)
+            if not entry.spec.aurora_defaults:
+                _migrate_settings(entry)
         spec, durable = self._entries[FIRST].spec, self.first.state.current
         if spec.origin.global_cluster and not (durable.replica or durable.known_volumes):
             _begin_replica(self.first.state, spec, ReplicaKind.SECONDARY)
@@ -342,6 +335,7 @@ class Catalog:
             spec.origin.lsn = summary.lsn
         if given is not None:
             spec.MergeFrom(given)
+            spec.aurora_defaults = True
         if entry.service.state.current.volume:
             spec.major = 0  # releases without specs ran only PostgreSQL 16
         entry.service.state.save_spec(_encode(spec))
@@ -359,6 +353,18 @@ class Catalog:
                 if each.volume is not None and each.membership.stage is not Stage.SAVING_TAIL
             ),
         )
+
+
+def _migrate_settings(entry: Entry) -> None:
+    """Write the former defaults of a stored cluster as its settings. A crash repeats that."""
+    spec = deepcopy(entry.spec)
+    of_instances = {name.lower().replace("-", "_") for name in options(spec)[0]}
+    settings = former_defaults.migrated(spec.engine, entry.service.settings, of_instances)
+    entry.service.replace_settings(settings)
+    spec.aurora_defaults = True
+    spec.generation += bool(spec.generation)  # for the backup's record; 0 has its own meaning
+    entry.service.state.save_spec(_encode(spec))
+    entry.spec = spec
 
 
 def new_uid() -> str:

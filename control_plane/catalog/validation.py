@@ -46,7 +46,7 @@ _MAX_PORT: Final = 65_535
 _BACKUP_UID: Final = re.compile(r"[A-Za-z0-9_-]{1,64}")
 _FIXED: Final = (
     *("created_unix_ms", "pending", "deleting", "final_snapshot", "snapshot", "origin"),
-    *("encrypted", "port", "port_at_localhost", "engine", "major", "locale", "like_aurora"),
+    *("encrypted", "port", "port_at_localhost", "engine", "major", "locale", "aurora_defaults"),
 )
 
 _log = logs.Log()
@@ -179,20 +179,7 @@ def locale_of(spec: ClusterSpec) -> str:
     if spec.locale:
         locales.check(spec.locale, spec.engine)
         return spec.locale
-    return locales.of_new_cluster("", spec.engine, _log.warning, like_aurora=spec.like_aurora)
-
-
-def inherited_mode(spec: ClusterSpec, source: ClusterSpec) -> bool:
-    """Return whether a new copy of `source` has `like_aurora`.
-
-    Raises BadUsage if `spec` asks for the mode and its source lacks it.
-    """
-    if spec.like_aurora and not source.like_aurora:
-        raise BadUsage(
-            f"{source.name} is not like Aurora, and its clones and snapshots keep its mode; create "
-            "an empty cluster"
-        )
-    return source.like_aurora
+    return locales.of_new_cluster("", spec.engine, _log.warning)
 
 
 def check_catalog_size(listing_bytes: int, spec: ClusterSpec, before: ClusterSpec | None) -> None:

@@ -101,6 +101,10 @@ _STEPS: Final = (
     "",
     # Likewise: events for lost storage nodes and write quorums, password salts, `no_like_aurora`.
     "",
+    # Like Aurora is a setting. `Catalog` migrates the settings of a spec without `aurora_defaults`.
+    """UPDATE spec SET json = json_set(json_remove(json, '$.like_aurora'), '$.aurora_defaults',
+        json(iif(json_extract(json, '$.like_aurora'), 'true', 'false')));
+    UPDATE membership SET json = json_remove(json, '$.record.like_aurora');""",
 )
 """The SQL migrations, from each schema version to the next. A new store runs them too, so that all
 stores are alike.

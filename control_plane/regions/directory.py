@@ -212,7 +212,7 @@ class Directory:
             raise BadUsage(f"there is a global cluster {empty.name} already")
         record = deepcopy(empty)
         record.primary, record.engine = self._links.region, spec.engine
-        record.major, record.like_aurora = spec.major, spec.like_aurora
+        record.major = spec.major
         record.aurora_version = aurora_version_of(spec)
         record.encrypted = spec.encrypted or entry.service.storage.must_encrypt
         if empty.encrypted and not record.encrypted:

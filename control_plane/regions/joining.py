@@ -15,7 +15,6 @@ from boreal.rpc.generated.region_messages_pb2 import Join, Joined, RegionRequest
 from control_plane import wire
 from control_plane.catalog.store import Catalog
 from control_plane.catalog.upgrades.choice import follow_fleet
-from control_plane.catalog.validation import inherited_mode
 from control_plane.cluster.events import EventKind
 from control_plane.cluster.membership import Stage
 from control_plane.regions import records, transitions
@@ -58,7 +57,7 @@ class Joining:
         return self._links.linked
 
     async def resolve_origin(self, request: ClusterSpec) -> ClusterSpec:
-        """Copy `request`, adding the engine, mode and encryption of its origin in another region.
+        """Copy `request`, adding the engine and encryption of its origin in another region.
 
         Raises BadUsage or NotNow.
         """
@@ -71,7 +70,7 @@ class Joining:
                 raise BadUsage(
                     f"{display_name(record)} is not encrypted, so its secondaries are not"
                 )
-            spec.encrypted, spec.like_aurora = record.encrypted, record.like_aurora
+            spec.encrypted = record.encrypted
             ask_for_aurora_version(spec, record.aurora_version)
         else:
             await self._resolve_snapshot(spec)
@@ -102,7 +101,7 @@ class Joining:
         if spec.engine not in {"", source.spec.engine}:
             raise BadUsage(f"{origin.source} has the engine {source.spec.engine}, as its copies do")
         origin.source_uid, spec.engine = source.spec.uid, source.spec.engine
-        spec.major, spec.like_aurora = source.spec.major, inherited_mode(spec, source.spec)
+        spec.major = source.spec.major
         ask_for_aurora_version(spec, aurora_version_of(source.spec))
         complete_salt(spec, [source.spec])
         spec.encrypted |= source.state.encrypted
@@ -118,11 +117,6 @@ class Joining:
     def _check_joinable(self, record: regions_pb2.GlobalCluster, spec: ClusterSpec) -> None:
         region, linked = self._place_in(record)
         records.check_joinable(record, region, spec.engine, linked)
-        if spec.like_aurora and not record.like_aurora:
-            raise BadUsage(
-                f"the primary of {display_name(record)} is not like Aurora, and a secondary has "
-                "its mode. Create this region again without BOREAL_LIKE_AURORA=1"
-            )
         if (member := self._members.find(record.uid, region)) is not None:
             raise BadUsage(
                 f"{display_name(record)} has its member {member.entry.spec.name} in "
@@ -153,7 +147,6 @@ class Joining:
             member=regions_pb2.Member(region=region, cluster=entry.spec.name, uid=entry.spec.uid),
             engine=entry.spec.engine,
             linked_regions=linked,
-            like_aurora=record.like_aurora,
         )
         joined = (await self._links.call(record.primary, RegionRequest(join=join))).joined
         records.check_received(joined.record)
@@ -165,8 +158,6 @@ class Joining:
             encrypted = deepcopy(entry.spec)
             encrypted.encrypted = True
             entry.save(encrypted)
-        if joined.record.like_aurora:
-            entry.inherit_like_aurora()
         member.follow_settings(joined.settings)
         member.follow_password_salt(joined.password_salt)
         entry.restore = None
@@ -184,11 +175,6 @@ class Joining:
         transitions.check_settled(membership)
         identity = wire.identity(service.state.current)
         if not records.names(membership.record, joiner.region, joiner.uid):
-            if membership.record.like_aurora and not join.like_aurora:
-                raise BadUsage(
-                    f"{display_name(membership.record)} was created with --like-aurora, which the "
-                    f"release of Boreal in {joiner.region[:40]} lacks; upgrade it"
-                )
             record = records.with_secondary(
                 membership.record, joiner, join.engine, join.linked_regions
             )

@@ -303,13 +303,12 @@ def _allocate(instance: InstanceSpec, config: ClusterConfig) -> ClusterConfig:
 
 
 def _as_in_catalog(config: ClusterConfig, spec: ClusterSpec) -> ClusterConfig:
-    """Copy the spec's versions, mode and salt to cluster.json, for commands that read only that."""
+    """Copy the spec's versions and salt to cluster.json, for commands that read only that."""
 
     def updated(stored: ClusterConfig) -> ClusterConfig:
         return replace(
             stored,
             major=spec.major,
-            like_aurora=spec.like_aurora,
             aurora_version=aurora_version_of(spec),
             password_salt=salt_of(spec),
         )

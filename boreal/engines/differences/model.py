@@ -47,7 +47,7 @@ class Refusal:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Default:
-    """A parameter whose default on Aurora differs from Boreal's without `--like-aurora`."""
+    """A parameter whose default on Aurora differs from a stock server's."""
 
     name: str
     value: str

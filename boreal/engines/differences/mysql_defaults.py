@@ -1,4 +1,4 @@
-"""The defaults of Aurora MySQL's parameters, where they are not Boreal's.
+"""The defaults of Aurora MySQL's parameters, where they are not MySQL's.
 
 Those that follow from Boreal's storage, such as `innodb_buffer_pool_size` and `innodb_fill_factor`,
 are left out.

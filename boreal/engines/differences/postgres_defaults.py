@@ -1,4 +1,4 @@
-"""The defaults of Aurora PostgreSQL's parameters, where they are not Boreal's.
+"""The defaults of Aurora PostgreSQL's parameters, where they are not PostgreSQL's.
 
 AWS lists them for version 14. Those that Boreal's storage depends on, such as `shared_buffers` and
 `maintenance_io_concurrency`, are left out.

@@ -1,6 +1,4 @@
-"""The binlog settings that the users of a cluster with `--like-aurora` see. The server itself
-always writes a binlog.
-"""
+"""The binlog settings that users see. The server itself always writes a binlog."""
 
 from __future__ import annotations
 
@@ -31,5 +29,5 @@ def plugin_options(settings: Mapping[str, str]) -> dict[str, str]:
     """The server options that tell Boreal's plugin which binlog and GTID settings an Aurora cluster
     would have, given the user's `settings`.
     """
-    values = {**defaults_of("", like_aurora=True), **settings}
+    values = {**defaults_of(""), **settings}
     return {f"aurora_{name}": values[name].upper() for name in _SETTINGS}

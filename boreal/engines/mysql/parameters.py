@@ -11,6 +11,7 @@ from types import MappingProxyType
 from typing import Final, Literal
 
 from boreal.engines.mysql import system_time_zone, tuning
+from boreal.model import like_aurora
 from boreal.model.capacity import DEFAULT_SCALE_DOWN_S, MAX_SCALE_DOWN_S, SCALE_DOWN_SETTING
 from boreal.model.eviction import EVICTION_SETTING, MAX_EVICTION_MIB
 from boreal.model.regions import MAX_RPO_S, RPO_SETTING
@@ -109,7 +110,7 @@ def _of_rows(rows: str, *, is_static: bool, is_variable: bool = True) -> dict[st
 _CONNECTIONS = (
     _number(
         "max_connections",
-        "LEAST(GREATEST({DBInstanceClassMemory/12582880},151),5000)",
+        151,
         20,
         16000,
         "Most connections. Ten are reserved for Boreal.",
@@ -216,7 +217,9 @@ _LOGS = (
     _flag("log_slow_extra", 0, "Adds counters to the slow query log."),
     _number("min_examined_row_limit", 0, 0, _I63, "Fewest rows that a slow query examines."),
     _number("log_error_verbosity", 2, 1, 3, "1: errors, 2: also warnings, 3: also notes."),
-    _text("binlog_row_metadata", "FULL", "MINIMAL FULL", "Binlog metadata. Zero-ETL needs FULL."),
+    _text(
+        "binlog_row_metadata", "MINIMAL", "MINIMAL FULL", "Binlog metadata. Zero-ETL needs FULL."
+    ),
     _flag("binlog_rows_query_log_events", 0, "Writes statements' text to the binlog."),
 )
 _STATIC = (
@@ -255,10 +258,16 @@ _SCALE_DOWN = _number(
 _EVICTION = _number(
     EVICTION_SETTING, 0, 0, MAX_EVICTION_MIB, "MiB of WAL kept for a storage node that lags."
 )
-OF_THE_AGENT: Final = {each.name: each for each in (_RPO, _SCALE_DOWN, _EVICTION)}
-"""The settings that the agent enforces, by name. The server has no such variables."""
+_OF_ZERO_ETL = (
+    _flag(name, 0, "Aurora's zero-ETL integrations check it. It changes nothing else.")
+    for name in ("aurora_enhanced_binlog", "binlog_backup", "binlog_replication_globaldb")
+)
+OF_THE_AGENT: Final = {each.name: each for each in (_RPO, _SCALE_DOWN, _EVICTION)} | {
+    each.name: replace(each, is_static=True) for each in _OF_ZERO_ETL
+}
+"""The settings that only Boreal's own processes read, by name. The server has no such variables."""
 _BINLOG_AS_SHOWN = (
-    _text("binlog_format", "ROW", "ROW MIXED STATEMENT OFF", "Any format but OFF gives ROW."),
+    _text("binlog_format", "OFF", "ROW MIXED STATEMENT OFF", "Any format but OFF gives ROW."),
     _text("gtid_mode", "ON", "OFF OFF_PERMISSIVE ON_PERMISSIVE ON", "Every commit has a GTID."),
     _text("enforce_gtid_consistency", "ON", "OFF ON WARN", "Refuses statements unsafe for GTIDs."),
 )
@@ -268,13 +277,14 @@ OF_THE_PLUGIN: Final = {
         *(replace(each, is_static=True) for each in _BINLOG_AS_SHOWN),
         _flag("log_bin_trust_function_creators", 1, "Allows any function with a binlog."),
         _flag("aurora_read_replica_read_committed", 0, "Allows READ COMMITTED on readers."),
+        _flag(like_aurora.SETTING, 1, "With 0, what Aurora refuses is only logged."),
     )
 }
 """The settings that Boreal's plugin implements, by name. The server's own variables keep the values
 that readers need.
 
-A dynamic setting NAME is set in the plugin's variable `aurora_NAME`, or in NAME if that already
-begins with `aurora_`.
+A dynamic setting NAME is set in the plugin's variable `aurora_NAME`, where NAME is without its own
+prefix `aurora_` or `boreal.`.
 """
 
 PARAMETERS: Final[Mapping[str, Parameter]] = MappingProxyType(

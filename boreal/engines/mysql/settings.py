@@ -116,7 +116,7 @@ def admit(chosen: Mapping[str, str]) -> None:
         value_of(name, text, _TYPICAL_SIZE)
 
 
-def value_of(name: str, text: str, size: Size, *, like_aurora: bool = False) -> Value:
+def value_of(name: str, text: str, size: Size) -> Value:
     """Validate a setting's text, and convert it to the server's value on an instance of that size.
 
     Raises BadUsage for a reserved or unknown setting, or an invalid value.
@@ -137,7 +137,7 @@ def value_of(name: str, text: str, size: Size, *, like_aurora: bool = False) -> 
         case "boolean":
             value = _BOOLEANS.get(text.lower())
         case "integer" | "float":
-            value = _number(parameter, text, size, rounds_log=like_aurora)
+            value = _number(parameter, text, size)
         case "string":
             value = _choice(parameter, text) if parameter.choices else text
         case "list":
@@ -150,13 +150,13 @@ def value_of(name: str, text: str, size: Size, *, like_aurora: bool = False) -> 
     return value
 
 
-def _number(parameter: Parameter, text: str, size: Size, *, rounds_log: bool) -> int | float | None:
+def _number(parameter: Parameter, text: str, size: Size) -> int | float | None:
     low, high = parameter.bounds
     number: int | float
     if formulas.is_formula(text):  # it must do for every instance size
         cpus = max(round(size.cpus), 1)
         number = formulas.evaluate(
-            text, memory_bytes=size.memory_mib * 2**20, cpus=cpus, rounds_log=rounds_log
+            text, memory_bytes=size.memory_mib * 2**20, cpus=cpus, rounds_log=True
         )
         return min(max(number, low), high)
     if parameter.kind == "float" and _FLOAT.fullmatch(text):

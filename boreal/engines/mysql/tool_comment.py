@@ -1,4 +1,4 @@
-"""The comment with which Boreal's tools begin a query that `--like-aurora` would change.
+"""The comment with which Boreal's tools begin a query to which Aurora's rules must not apply.
 
 They log in as the master user, so the server cannot tell them from other clients.
 """
@@ -7,5 +7,5 @@ from typing import Final
 
 TOOL_COMMENT: Final = "/* Boreal */"
 """The comment that marks a query as Boreal's own. Such a query sees the real binlog and has MySQL
-8.4's SQL, even with `--like-aurora`.
+8.4's SQL.
 """

@@ -17,12 +17,7 @@ from boreal.engines.postgres.settings import FORCE_SSL, LOGICAL_REPLICATION, is_
 _OF_BOREAL: Final = {
     "max_connections": "LEAST({DBInstanceClassMemory/9531392},5000)",
     "max_wal_senders": "10",
-    "max_replication_slots": "10",
-    "max_worker_processes": "8",
-    # Two-phase commit is enabled, for distributed transaction managers.
-    "max_prepared_transactions": "100",
     "max_locks_per_transaction": "64",
-    LOGICAL_REPLICATION: "1",
     FORCE_SSL: "0",
     "unix_socket_permissions": "0700",
     # As on Aurora, the databases' locale only sorts and classifies text.
@@ -73,20 +68,14 @@ PREWARM: Final = {"pg_prewarm.autoprewarm": "on", "pg_prewarm.autoprewarm_interv
 WAL_LEVEL: Final = "wal_level"
 
 
-def defaults_of(major: Major, chosen: Mapping[str, str], *, like_aurora: bool) -> dict[str, str]:
+def defaults_of(major: Major, chosen: Mapping[str, str]) -> dict[str, str]:
     """The default settings of a cluster, given those that its user has `chosen`. Some are
     formulas.
     """
     auroras = {each.name: each.value for each in DEFAULTS if each.from_major <= major.number}
-    return {
-        **_OF_BOREAL,
-        **major.settings,
-        **(auroras if like_aurora else {}),
-        WAL_LEVEL: wal_level(chosen, like_aurora=like_aurora),
-    }
+    return {**_OF_BOREAL, **major.settings, **auroras, WAL_LEVEL: wal_level(chosen)}
 
 
-def wal_level(chosen: Mapping[str, str], *, like_aurora: bool) -> str:
+def wal_level(chosen: Mapping[str, str]) -> str:
     """The wal_level of a server that starts with these settings."""
-    decodes = not like_aurora or is_on(chosen.get(LOGICAL_REPLICATION, "0"))
-    return "logical" if decodes else "replica"
+    return "logical" if is_on(chosen.get(LOGICAL_REPLICATION, "0")) else "replica"

@@ -5,20 +5,20 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, LiteralString
 
+from boreal.engines.postgres.predefined_roles import FIXED_OIDS, RDSADMIN
+
 # ruff: noqa: S608 - the queries are composed of constants and quoted names
 
 ENABLE_LOGICAL: Final = (
     "Set rds.logical_replication=1 in the DB cluster parameter group or with `boreal settings`, "
     "then reboot the instances"
 )
-"""The advice, for an error message, on how a cluster with `--like-aurora` gets wal_level
-`logical`.
-"""
-NOT_RDSADMIN: Final = """(datname <> 'rdsadmin' or coalesce(
-  current_setting('boreal.like_aurora', true) = 'off',
+"""The advice, for an error message, on how a cluster gets wal_level `logical`."""
+NOT_RDSADMIN: Final = f"""(datname <> 'rdsadmin' or coalesce(
+  current_setting('boreal.like_aurora', true) = 'off' and datdba <> {FIXED_OIDS[RDSADMIN]},
   current_setting('rds.extensions', true) is null or to_regrole('boreal_admin') is not null))"""
 """An SQL condition on pg_database that excludes `rdsadmin` where it is the closed database of RDS,
-Aurora or `--like-aurora`.
+Aurora or Boreal.
 """
 USER_SCHEMA: Final = "n.nspname !~ '^pg_' and n.nspname <> 'information_schema'"
 """An SQL condition on `pg_namespace n` that excludes the system's schemas."""

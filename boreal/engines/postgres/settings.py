@@ -14,6 +14,7 @@ from boreal.engines import formulas
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.postgres.trial_start import Setting, trial_start
 from boreal.errors import BadUsage
+from boreal.model import like_aurora
 from boreal.model.capacity import SCALE_DOWN_SETTING, parse_scale_down
 from boreal.model.eviction import EVICTION_SETTING, parse_eviction_limit
 from boreal.model.instance_size import Size
@@ -54,7 +55,7 @@ _NAME = re.compile(rf"{_IDENTIFIER}(\.{_IDENTIFIER})?")
 more.
 """
 _ON, _OFF = ("1", "on", "true", "yes"), ("0", "off", "false", "no")
-_FLAGS = (FORCE_SSL, LOGICAL_REPLICATION, RESTRICT_PASSWORDS)
+_FLAGS = (FORCE_SSL, LOGICAL_REPLICATION, RESTRICT_PASSWORDS, like_aurora.SETTING)
 PLANNER_FEATURES = (
     *("apg_enable_batch_mode_function_execution", "apg_enable_correlated_any_transform"),
     *("apg_enable_function_migration", "apg_enable_not_in_transform"),
@@ -109,7 +110,7 @@ _RESERVED: Mapping[str, str] = MappingProxyType(
         **dict.fromkeys(("archive_mode", "archive_command", "archive_library"), _WAL),
         **dict.fromkeys(("archive_cleanup_command", "archive_timeout"), _WAL),
         **dict.fromkeys(("wal_keep_size", "wal_compression"), _WAL),
-        "wal_level": f"it follows {LOGICAL_REPLICATION}, or with --no-like-aurora is logical",
+        "wal_level": f"it follows {LOGICAL_REPLICATION}",
         "wal_consistency_checking": _WAL,
         **dict.fromkeys(("synchronous_standby_names", "wal_sender_timeout"), _COMMITS),
         **dict.fromkeys(("config_file", "data_directory", "hba_file", "ident_file"), _PATHS),
@@ -129,7 +130,6 @@ _RESERVED: Mapping[str, str] = MappingProxyType(
         **dict.fromkeys((CONNECTION_LIMIT, SURPLUS_CONNECTIONS), "set max_connections instead"),
         **dict.fromkeys(("db_user_namespace", "pre_auth_delay", "post_auth_delay"), _LOGINS),
         **dict.fromkeys(("include", "include_dir", "include_if_exists"), _DIRECTIVE),
-        "boreal.like_aurora": "a cluster keeps the mode that it was created with",
         "boreal.aurora_refusals": "it lists what Aurora refuses",
         "rds.extensions": "drivers use it to detect Aurora",
         **dict.fromkeys((*CRON_SETTINGS, "cron.host"), "a job runs in the server, as its user"),

@@ -1,6 +1,6 @@
 """SQL expressions for WAL positions, for Boreal's clients that log in as an ordinary user.
 
-A cluster with `--like-aurora` refuses functions such as `pg_current_wal_flush_lsn`, so the
+Like Aurora, a cluster refuses functions such as `pg_current_wal_flush_lsn`, so the
 expressions read the settings of `extension/aurora_access.c`. They call the function only on a
 server that lacks those settings.
 """

@@ -218,9 +218,7 @@ def _define_roles(
     present: Mapping[str, Role],
     revoked_passwords: Collection[str],
 ) -> None:
-    wanted = [role for role in roles if not is_built_in(role.name)]
-    if value(target, "select current_setting('boreal.like_aurora', true) = 'on'"):
-        wanted = [_with_replication_by_membership(role) for role in wanted]
+    wanted = [_with_replication_by_membership(x) for x in roles if not is_built_in(x.name)]
     with target.transaction():
         run(target, "set local boreal.imports_roles = on")
         for role in wanted:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+from boreal.engines.differences.postgres_defaults import DEFAULTS
+from boreal.engines.postgres.settings import LEAST, LOGICAL_REPLICATION
 from boreal.migration.postgres.server import Server, explained
 from boreal.migration.source import OTHER_SETTINGS, Finding, left_behind
 
@@ -40,6 +42,18 @@ def check_settings(server: Server, defaults: Mapping[str, str]) -> list[Finding]
         if is_lost or (name in _OF_RESULTS and _normalized(theirs) != _normalized(ours)):
             differing.append(f"{name}={theirs} (here {ours})")
     return [left_behind(OTHER_SETTINGS, differing)] if differing else []
+
+
+def instead_of_auroras(server: Server) -> dict[str, str]:
+    """Return the server's values of the settings for which Aurora has another default, so that its
+    physical copy behaves as it does.
+    """
+    with explained("PostgreSQL"), server.connect() as source:
+        found = {name: value for name, value, _ in source.execute(_SETTINGS)}
+    found[LOGICAL_REPLICATION] = str(int(found["wal_level"] == "logical"))
+    found.pop("client_encoding", None)  # it is this session's
+    theirs = {each.name: found[each.name] for each in DEFAULTS if each.name in found}
+    return {name: x for name, x in theirs.items() if name not in LEAST or int(x) >= LEAST[name]}
 
 
 def _normalized(value: str) -> str:

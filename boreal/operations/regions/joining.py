@@ -49,7 +49,6 @@ def prepare(options: UpOptions, reporter: Reporter) -> UpOptions:
         region=region,
         global_cluster=record.name,
         engine=other.engine,
-        like_aurora=other.like_aurora,
         encrypt=options.encrypt or record.encrypted,
         postgres=options.postgres or other.fleet.postgres,
         mysql=options.mysql or other.fleet.mysql,
@@ -80,11 +79,6 @@ def _check_options(options: UpOptions, other: ClusterConfig, region: str) -> Non
         raise BadUsage(
             f"a secondary has its primary's engine, {ENGINE_TITLES[other.engine]}; leave out "
             "--engine"
-        )
-    if options.like_aurora not in {None, other.like_aurora}:
-        raise BadUsage(
-            "a secondary has its primary's mode; leave out --like-aurora and --no-like-aurora, or "
-            "create the primary again"
         )
     links.check_secure(other)
     if options.settings:

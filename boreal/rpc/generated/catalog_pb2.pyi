@@ -535,7 +535,7 @@ class ClusterSpec(_message.Message):
     ENGINE_FIELD_NUMBER: _builtins.int
     MAJOR_FIELD_NUMBER: _builtins.int
     LOCALE_FIELD_NUMBER: _builtins.int
-    LIKE_AURORA_FIELD_NUMBER: _builtins.int
+    AURORA_DEFAULTS_FIELD_NUMBER: _builtins.int
     POWER_FIELD_NUMBER: _builtins.int
     PAUSE_AFTER_S_FIELD_NUMBER: _builtins.int
     INSTANCES_FIELD_NUMBER: _builtins.int
@@ -590,9 +590,9 @@ class ClusterSpec(_message.Message):
     """
     locale: _builtins.str
     """of an empty database of PostgreSQL; empty: C.UTF-8"""
-    like_aurora: _builtins.bool
-    """It has Aurora's refusals and defaults (boreal.engines.differences). A clone, a snapshot and a
-    restore have their source's value. Unset in another new one: see FleetSpec.no_like_aurora.
+    aurora_defaults: _builtins.bool
+    """Set by the control plane. False only in what release 1.2 or an earlier one has stored without
+    --like-aurora, whose settings must be migrated (boreal.engines.former_defaults).
     """
     power: Global___ClusterSpec.Power.ValueType
     pause_after_s: _builtins.int
@@ -694,7 +694,7 @@ class ClusterSpec(_message.Message):
         engine: _builtins.str = ...,
         major: _builtins.int = ...,
         locale: _builtins.str = ...,
-        like_aurora: _builtins.bool | None = ...,
+        aurora_defaults: _builtins.bool = ...,
         power: Global___ClusterSpec.Power.ValueType = ...,
         pause_after_s: _builtins.int = ...,
         instances: _abc.Iterable[Global___InstanceSpec] | None = ...,
@@ -720,13 +720,11 @@ class ClusterSpec(_message.Message):
         fleet: Global___FleetSpec | None = ...,
         quotas: Global___Quotas | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_like_aurora", b"_like_aurora", "blue_green", b"blue_green", "build", b"build", "capacity", b"capacity", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "incoming", b"incoming", "like_aurora", b"like_aurora", "origin", b"origin", "quotas", b"quotas", "upgrade", b"upgrade"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["blue_green", b"blue_green", "build", b"build", "capacity", b"capacity", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "incoming", b"incoming", "origin", b"origin", "quotas", b"quotas", "upgrade", b"upgrade"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_like_aurora", b"_like_aurora", "attributes", b"attributes", "auto_minor_upgrade", b"auto_minor_upgrade", "backtrack_window_s", b"backtrack_window_s", "backup_retention_days", b"backup_retention_days", "blue_green", b"blue_green", "build", b"build", "capacity", b"capacity", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "engine", b"engine", "failed_builds", b"failed_builds", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "fleet_installation", b"fleet_installation", "former_majors", b"former_majors", "generation", b"generation", "green_of", b"green_of", "incoming", b"incoming", "instances", b"instances", "integrations", b"integrations", "like_aurora", b"like_aurora", "locale", b"locale", "maintenance_window", b"maintenance_window", "major", b"major", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "pending", b"pending", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "quotas", b"quotas", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid", "upgrade", b"upgrade"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "aurora_defaults", b"aurora_defaults", "auto_minor_upgrade", b"auto_minor_upgrade", "backtrack_window_s", b"backtrack_window_s", "backup_retention_days", b"backup_retention_days", "blue_green", b"blue_green", "build", b"build", "capacity", b"capacity", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "engine", b"engine", "failed_builds", b"failed_builds", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "fleet_installation", b"fleet_installation", "former_majors", b"former_majors", "generation", b"generation", "green_of", b"green_of", "incoming", b"incoming", "instances", b"instances", "integrations", b"integrations", "locale", b"locale", "maintenance_window", b"maintenance_window", "major", b"major", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "pending", b"pending", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "quotas", b"quotas", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid", "upgrade", b"upgrade"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType__like_aurora: _TypeAlias = _typing.Literal["like_aurora"]  # noqa: Y015
-    _WhichOneofArgType__like_aurora: _TypeAlias = _typing.Literal["_like_aurora", b"_like_aurora"]  # noqa: Y015
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__like_aurora) -> _WhichOneofReturnType__like_aurora | None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ClusterSpec: _TypeAlias = ClusterSpec  # noqa: Y015
 
@@ -744,7 +742,7 @@ class FleetSpec(_message.Message):
     restores. Unset: 7 if the fleet has an archive URL, else 0.
     """
     no_like_aurora: _builtins.bool
-    """New clusters lack `like_aurora` unless they ask for it, and the RDS API takes any page size."""
+    """A new, empty cluster gets the setting boreal.like_aurora=0. The RDS API takes any page size."""
     @_builtins.property
     def quotas(self) -> Global___Quotas: ...
     def __init__(
@@ -1761,6 +1759,7 @@ class ClusterState(_message.Message):
     LAST_SERVED_WRITER_FIELD_NUMBER: _builtins.int
     RESTARTS_IN_PLACE_FIELD_NUMBER: _builtins.int
     QUORUM_PROBLEM_FIELD_NUMBER: _builtins.int
+    LIKE_AURORA_FIELD_NUMBER: _builtins.int
     ENGINE_VERSION_FIELD_NUMBER: _builtins.int
     PENDING_UPGRADE_FIELD_NUMBER: _builtins.int
     BLUE_GREEN_FIELD_NUMBER: _builtins.int
@@ -1788,6 +1787,8 @@ class ClusterState(_message.Message):
     """Why no commit can complete, while its storage nodes are fewer than a write quorum; else empty.
     `phase` does not show that, because the writer keeps its role.
     """
+    like_aurora: _builtins.bool
+    """its setting boreal.like_aurora"""
     engine_version: _builtins.str
     """What the writer, or else a reader, runs, such as 16.14; else that of ClusterSpec.build."""
     @_builtins.property
@@ -1839,6 +1840,7 @@ class ClusterState(_message.Message):
         last_served_writer: _builtins.str = ...,
         restarts_in_place: _builtins.bool = ...,
         quorum_problem: _builtins.str = ...,
+        like_aurora: _builtins.bool = ...,
         engine_version: _builtins.str = ...,
         pending_upgrade: Global___PendingUpgrade | None = ...,
         blue_green: Global___BlueGreenState | None = ...,
@@ -1846,7 +1848,7 @@ class ClusterState(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "blue_green", b"blue_green", "membership", b"membership", "pending_upgrade", b"pending_upgrade", "placement", b"placement", "restore", b"restore"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "blue_green", b"blue_green", "encrypted", b"encrypted", "engine_version", b"engine_version", "error", b"error", "held", b"held", "instances", b"instances", "last_served_writer", b"last_served_writer", "membership", b"membership", "observed_generation", b"observed_generation", "origin_lsn", b"origin_lsn", "pending_upgrade", b"pending_upgrade", "phase", b"phase", "placement", b"placement", "quorum_problem", b"quorum_problem", "restarts_in_place", b"restarts_in_place", "restore", b"restore", "start_failures", b"start_failures", "volume_id", b"volume_id", "writer", b"writer"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "blue_green", b"blue_green", "encrypted", b"encrypted", "engine_version", b"engine_version", "error", b"error", "held", b"held", "instances", b"instances", "last_served_writer", b"last_served_writer", "like_aurora", b"like_aurora", "membership", b"membership", "observed_generation", b"observed_generation", "origin_lsn", b"origin_lsn", "pending_upgrade", b"pending_upgrade", "phase", b"phase", "placement", b"placement", "quorum_problem", b"quorum_problem", "restarts_in_place", b"restarts_in_place", "restore", b"restore", "start_failures", b"start_failures", "volume_id", b"volume_id", "writer", b"writer"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -871,13 +871,10 @@ class ComputeHeartbeatResponse(_message.Message):
     CAPACITY_FIELD_NUMBER: _builtins.int
     LOCALE_FIELD_NUMBER: _builtins.int
     HOST_NAMES_FIELD_NUMBER: _builtins.int
-    LIKE_AURORA_FIELD_NUMBER: _builtins.int
     AURORA_VERSION_FIELD_NUMBER: _builtins.int
     BUILD_FIELD_NUMBER: _builtins.int
     locale: _builtins.str
     """ClusterSpec.locale"""
-    like_aurora: _builtins.bool
-    """ClusterSpec.like_aurora"""
     aurora_version: _builtins.str
     """of MySQL, as its user asked for it, such as 3.08.2; may be empty"""
     build: _builtins.str
@@ -924,13 +921,12 @@ class ComputeHeartbeatResponse(_message.Message):
         capacity: _catalog_pb2.CapacityRange | None = ...,
         locale: _builtins.str = ...,
         host_names: _abc.Iterable[_builtins.str] | None = ...,
-        like_aurora: _builtins.bool = ...,
         aurora_version: _builtins.str = ...,
         build: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["capacity", b"capacity", "global_view", b"global_view", "identity", b"identity", "order", b"order"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["aurora_version", b"aurora_version", "build", b"build", "capacity", b"capacity", "global_view", b"global_view", "host_names", b"host_names", "identity", b"identity", "instances", b"instances", "like_aurora", b"like_aurora", "locale", b"locale", "members", b"members", "order", b"order", "settings", b"settings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["aurora_version", b"aurora_version", "build", b"build", "capacity", b"capacity", "global_view", b"global_view", "host_names", b"host_names", "identity", b"identity", "instances", b"instances", "locale", b"locale", "members", b"members", "order", b"order", "settings", b"settings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1145,7 +1141,6 @@ class VolumeCreatedRequest(_message.Message):
     SETTINGS_FIELD_NUMBER: _builtins.int
     FOREIGN_FIELD_NUMBER: _builtins.int
     FAILURE_FIELD_NUMBER: _builtins.int
-    LIKE_AURORA_FIELD_NUMBER: _builtins.int
     instance: _builtins.str
     system_identifier: _builtins.int
     cluster: _builtins.str
@@ -1157,8 +1152,6 @@ class VolumeCreatedRequest(_message.Message):
     """see ClusterIdentity"""
     failure: _builtins.str
     """from a major upgrade: why there is no such volume"""
-    like_aurora: _builtins.bool
-    """from a restore: the backup's ClusterSpec.like_aurora"""
     @_builtins.property
     def volume(self) -> _common_pb2.VolumeRef: ...
     @_builtins.property
@@ -1178,11 +1171,10 @@ class VolumeCreatedRequest(_message.Message):
         settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         foreign: _builtins.bool = ...,
         failure: _builtins.str = ...,
-        like_aurora: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "end_lsn", b"end_lsn", "failure", b"failure", "foreign", b"foreign", "instance", b"instance", "like_aurora", b"like_aurora", "settings", b"settings", "system_identifier", b"system_identifier", "volume", b"volume"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "end_lsn", b"end_lsn", "failure", b"failure", "foreign", b"foreign", "instance", b"instance", "settings", b"settings", "system_identifier", b"system_identifier", "volume", b"volume"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

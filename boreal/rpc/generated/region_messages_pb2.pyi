@@ -276,11 +276,8 @@ class Join(_message.Message):
     MEMBER_FIELD_NUMBER: _builtins.int
     ENGINE_FIELD_NUMBER: _builtins.int
     LINKED_REGIONS_FIELD_NUMBER: _builtins.int
-    LIKE_AURORA_FIELD_NUMBER: _builtins.int
     global_uid: _builtins.str
     engine: _builtins.str
-    like_aurora: _builtins.bool
-    """it will have that mode; a release that lacks the mode leaves this out"""
     @_builtins.property
     def member(self) -> _regions_pb2.Member: ...
     @_builtins.property
@@ -292,11 +289,10 @@ class Join(_message.Message):
         member: _regions_pb2.Member | None = ...,
         engine: _builtins.str = ...,
         linked_regions: _abc.Iterable[_builtins.str] | None = ...,
-        like_aurora: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["member", b"member"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["engine", b"engine", "global_uid", b"global_uid", "like_aurora", b"like_aurora", "linked_regions", b"linked_regions", "member", b"member"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["engine", b"engine", "global_uid", b"global_uid", "linked_regions", b"linked_regions", "member", b"member"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

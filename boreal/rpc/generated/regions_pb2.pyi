@@ -264,7 +264,6 @@ class GlobalCluster(_message.Message):
     MEMBERS_FIELD_NUMBER: _builtins.int
     ENGINE_FIELD_NUMBER: _builtins.int
     MAJOR_FIELD_NUMBER: _builtins.int
-    LIKE_AURORA_FIELD_NUMBER: _builtins.int
     AURORA_VERSION_FIELD_NUMBER: _builtins.int
     ENCRYPTED_FIELD_NUMBER: _builtins.int
     READ_REPLICAS_FIELD_NUMBER: _builtins.int
@@ -287,7 +286,6 @@ class GlobalCluster(_message.Message):
     """Those of its primary, which every secondary must share."""
     major: _builtins.int
     """as ClusterSpec.major"""
-    like_aurora: _builtins.bool
     aurora_version: _builtins.str
     """ComputeHeartbeatResponse.aurora_version of the first primary"""
     encrypted: _builtins.bool
@@ -324,7 +322,6 @@ class GlobalCluster(_message.Message):
         members: _abc.Iterable[Global___Member] | None = ...,
         engine: _builtins.str = ...,
         major: _builtins.int = ...,
-        like_aurora: _builtins.bool = ...,
         aurora_version: _builtins.str = ...,
         encrypted: _builtins.bool = ...,
         read_replicas: _builtins.bool = ...,
@@ -337,7 +334,7 @@ class GlobalCluster(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "aurora_version", b"aurora_version", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "engine", b"engine", "generation", b"generation", "handover_lsn", b"handover_lsn", "handover_volume", b"handover_volume", "like_aurora", b"like_aurora", "major", b"major", "members", b"members", "name", b"name", "primary", b"primary", "read_replicas", b"read_replicas", "revision", b"revision", "tags", b"tags", "term", b"term", "uid", b"uid"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "aurora_version", b"aurora_version", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "engine", b"engine", "generation", b"generation", "handover_lsn", b"handover_lsn", "handover_volume", b"handover_volume", "major", b"major", "members", b"members", "name", b"name", "primary", b"primary", "read_replicas", b"read_replicas", "revision", b"revision", "tags", b"tags", "term", b"term", "uid", b"uid"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

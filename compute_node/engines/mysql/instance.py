@@ -412,8 +412,7 @@ class MysqlInstance(Instance):
             await writer.publisher.admit_readers(server.mysqld)
             await self._import.recover(server.mysqld)
             if not self._import.exists:  # its channel keeps the server read-only
-                like_aurora = self.context.config.like_aurora
-                await rds_objects.add_missing(server.mysqld.session, like_aurora=like_aurora)
+                await rds_objects.add_missing(server.mysqld.session)
             watch.lap("start")
             await former.ended()
             watch.lap("former_lease")

@@ -57,8 +57,8 @@ _PREWARMED_LAG_S: Final = 0.2
 _CHOOSE_EXTENTS_S: Final = 5.0
 _CHECK_S: Final = 0.5
 """The interval of health checks while the server is behind."""
-_CHECK_LIKE_AURORA_S: Final = 0.1
-"""The interval of health checks with --like-aurora, and so how long a session can block DDL."""
+_BEHIND_CHECK_S: Final = 0.1
+"""The interval of health checks while the applier is behind, and so how long DDL can be blocked."""
 
 _log = logs.Log()
 
@@ -315,8 +315,7 @@ class Reader:
         config = self._context.config
         replica = Replica(session, config.run_dir / AUTHORITY_FILE if config.tls_dir else None)
         await session.execute("DO 0")  # it connects before clients can take every connection
-        conflicts = Conflicts(session, ddl_waits=not config.like_aurora)
-        check_s = _CHECK_LIKE_AURORA_S if config.like_aurora else _CHECK_S
+        conflicts = Conflicts(session)
         while True:
             self._check_prewarm()
             self._admit_if_caught_up()
@@ -326,7 +325,7 @@ class Reader:
             if mark is None:
                 await self._next_change(_CHECK_S if self._prewarm_until else None)
                 continue
-            if await replica.has_applied(mark.gtids, within_s=check_s):
+            if await replica.has_applied(mark.gtids, within_s=_BEHIND_CHECK_S):
                 conflicts.reset()
                 self._progress.reach(mark.lsn)
                 self._follower.report_soon()

@@ -11,6 +11,7 @@ import psycopg
 
 from boreal.concurrency.tasks import Spawn, Stopwatch
 from boreal.errors import StaleEpoch
+from boreal.model import like_aurora
 from boreal.observability import logs
 from boreal.quorum import RecoveryPlan
 from boreal.types import Epoch, format_lsn
@@ -65,13 +66,10 @@ async def promote(
     staging = spawn(
         restore_unlogged(context.storage, context.config.pgdata, plan, account), "unlogged"
     )
-    if context.config.like_aurora:
-        # Replaying the start of an earlier writer with wal_level = replica invalidates all slots.
-        await _replay(context, plan)
-    slots = spawn(load_slots(context), "slots")
     await _replay(context, plan)
     watch.lap("replay")
-    stored = await slots
+    # Not earlier: the replayed start of a writer with wal_level = replica invalidates all slots.
+    stored = await load_slots(context)
     watch.lap("slots")
     writer = Writer(context, plan, await connecting, stored)
     writer.update(view())
@@ -93,7 +91,7 @@ async def promote(
     await unlogged.convert(context.postgres, context.config.pgdata)
     await subscriptions.release(context.postgres, context.config.pgdata, orders.cluster)
     await migrate_catalog(context.postgres)
-    if context.config.like_aurora:
+    if like_aurora.is_on(dict(context.postgres.started_with)):
         await aurora_databases.set_up(context.postgres)
     password = context.config.master_password
     adopt = partial(master_password.adopt, context.postgres, password=password)

@@ -106,8 +106,7 @@ class Reader:
             group.create_task(self._quorum_probe.run(), name="quorum probe")
             group.create_task(self._watch_clients(), name="usage")
             group.create_task(self._admit(), name="admit")
-            if self._context.config.like_aurora:
-                group.create_task(self._follow_wal_level(), name="wal_level")
+            group.create_task(self._follow_wal_level(), name="wal_level")
         raise Internal("the reader's tasks ended unexpectedly")
 
     def _on_durable(self, durable: Lsn) -> None:

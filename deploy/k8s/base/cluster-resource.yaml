@@ -64,12 +64,9 @@ spec:
                       message: the field `engine` cannot be changed; create another cluster
                 likeAurora:
                   description: >-
-                    With false, a new cluster lacks Aurora's refusals and defaults. A clone or a restore
-                    has the mode of its source, and with true it is refused if the source lacks them.
+                    With false, what Aurora refuses is only logged. Without it, a new cluster has the
+                    fleet's default, and a clone or a restore has the setting of its source.
                   type: boolean
-                  x-kubernetes-validations:
-                    - rule: self == oldSelf
-                      message: the field `likeAurora` cannot be changed; create another cluster
                 instances:
                   description: The writer and its readers. With 0 the cluster keeps only its data.
                   type: integer

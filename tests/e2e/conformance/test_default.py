@@ -6,9 +6,13 @@ Method: a fleet of its own, whose default the last test changes.
 import json
 
 import psycopg
+import pymysql
 import pytest
 
+from boreal.errors import BadUsage
+from boreal.local import cluster
 from boreal.local.cluster import directory_of
+from boreal.testing.requirements import Requirements
 from tests.e2e.conformance.clusters import Clusters
 from tests.e2e.local import LocalCluster, local_cluster
 from tests.e2e.mysql.cluster import MysqlCluster
@@ -30,7 +34,7 @@ def created(fleet, name, *options, kind=LocalCluster):
 
 
 def test_a_refusal_names_the_parameter_or_else_the_opt_out(own_fleet):
-    with pytest.raises(psycopg.errors.InsufficientPrivilege, match="--no-like-aurora"):
+    with pytest.raises(psycopg.errors.InsufficientPrivilege, match=r"boreal\.like_aurora=0"):
         own_fleet.query(REFUSED)
     with pytest.raises(psycopg.Error, match=r"set the parameter rds\.logical_replication"):
         own_fleet.query("select pg_current_wal_lsn()")
@@ -65,8 +69,54 @@ def test_an_integration_of_mysql_gets_its_parameters(own_fleet):
     until(lambda: rows(own_fleet, "select id from shop.boreal.t") == [[7]], "the row's copy")
 
 
-def test_the_opt_out_is_the_default_of_later_clusters(own_fleet):
-    assert "keeps its mode" in own_fleet.boreal("up", "--no-like-aurora")
-    created(own_fleet, "lenient").query(REFUSED)
-    with pytest.raises(psycopg.errors.InsufficientPrivilege):
-        own_fleet.query(REFUSED)
+def is_refused(where, statement=f"begin; {REFUSED}; rollback"):
+    try:
+        where.query(statement)
+    except psycopg.errors.InsufficientPrivilege, pymysql.OperationalError:
+        return True
+    return False
+
+
+def test_the_opt_out_is_a_setting_that_changes_nothing_else(own_fleet):
+    shown = "select name, setting from pg_settings where name <> 'boreal.like_aurora'"
+    before = own_fleet.query(shown)
+    own_fleet.boreal("settings", "boreal.like_aurora=0")
+    until(lambda: not is_refused(own_fleet), "the opt-out")
+    logged = "".join(own_fleet.boreal("logs", name) for name in ("db-1", "db-2"))
+    assert "Aurora would refuse this (replication-role)" in logged
+    assert [name for name, _ in set(own_fleet.query(shown)) - set(before)] == ["rds.extensions"]
+    assert json.loads(own_fleet.boreal("status", "--json"))["like_aurora"] is False
+
+    own_fleet.boreal("clone", "copy")
+    own_fleet.boreal("settings", "--reset", "boreal.like_aurora")
+    until(lambda: is_refused(own_fleet), "the refusal")
+    assert not is_refused(LocalCluster(directory_of(own_fleet.directory, "copy")))
+    own_fleet.boreal("drop", "copy", "--yes")
+
+
+def test_mysql_has_the_same_setting_and_auroras_defaults_without_refusals(own_fleet):
+    read_lock = "flush tables with read lock"
+    lenient = created(own_fleet, "lax", "--engine=mysql", "--no-like-aurora", kind=MysqlCluster)
+    assert not is_refused(lenient, read_lock)
+    assert lenient.query("select @@sql_mode, @@log_bin") == [("", 0)]
+    own_fleet.boreal("up", "--cluster=lax", "--like-aurora")
+    until(lambda: is_refused(lenient, read_lock), "the refusal")
+    own_fleet.boreal("drop", "lax", "--yes")
+
+
+def test_the_opt_out_of_up_is_also_the_default_of_later_clusters(own_fleet):
+    own_fleet.boreal("up", "--no-like-aurora")
+    until(lambda: not is_refused(own_fleet), "the opt-out")
+    lenient = created(own_fleet, "lenient")
+    assert not is_refused(lenient)
+    assert lenient.query("select current_setting('wal_level'), 'a' < 'B'") == [("replica", True)]
+    strict = created(own_fleet, "strict", "--like-aurora")
+    assert is_refused(strict)
+
+    on, off = (cluster.load(each.directory) for each in (strict, lenient))
+    for asked, fitting, other in ((True, on, off), (False, off, on)):
+        required = Requirements(like_aurora=asked)
+        assert [x for x in (on, off) if required.accepts_default_fleet(x)] == [fitting]
+        required.check(fitting)
+        with pytest.raises(BadUsage, match="like Aurora"):
+            required.check(other)

@@ -1,53 +1,85 @@
-"""Goal: a cluster keeps the mode that it was created with, and passes it on to its branches.
+"""Goal: boreal.like_aurora is a setting with a default for the fleet, and a cluster that was stored
+without Aurora's defaults gets its former ones as settings, once.
 
 Method: a control plane in this process with simulated members, and the real process for its option.
 """
 
 import asyncio
+import json
 import signal
-import subprocess
-import sys
+import sqlite3
+from contextlib import closing
 
 import pytest
 
 from boreal.client.catalog import CatalogClient
+from boreal.client.kubernetes_api import ATTRIBUTE
 from boreal.engines import MYSQL, POSTGRES, locales
-from boreal.errors import BadUsage
+from boreal.model import like_aurora
 from boreal.names import FIRST
 from boreal.rpc.edge import open_channel
 from boreal.rpc.generated import control_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.control_pb2 import Order
-from control_plane.catalog.new_entry import own_snapshot
-from control_plane.runtime import Runtime
+from control_plane.catalog.store import STORE
 from tests.integration.control_plane.test_control_process import control_process
 from tests.support.control_plane.fleet import Fleet, served
 from tests.support.control_plane.members import Instance
 from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S
 
+OPTED_OUT = {like_aurora.SETTING: "0"}
 
-async def test_branches_have_the_mode_of_their_source_and_no_update_changes_it(tmp_path):
-    first = ClusterSpec(like_aurora=True)
+
+async def test_the_fleets_default_is_for_empty_clusters_and_a_branch_has_its_sources(tmp_path):
+    first = ClusterSpec(fleet={"no_like_aurora": True})
     async with served(tmp_path, first=first) as (channel, entries, _):
         fleet, catalog = Fleet(control_pb2_grpc.ControlStub(channel)), CatalogClient(channel)
         reporting = asyncio.create_task(fleet.storage.run())
         await fleet.begin()
         await fleet.create("monday", snapshot=True)
-        await fleet.create("restored", "monday")
-        await catalog.create(ClusterSpec(name="empty", like_aurora=False))
-        assert own_snapshot("own", entries.get(FIRST).spec, entries, Runtime().builds).like_aurora
-
-        with pytest.raises(BadUsage, match=r"`like_aurora`.*cannot be changed"):
-            await catalog.update("empty", lambda spec: spec.MergeFrom(first))
-        with pytest.raises(BadUsage, match="empty is not like Aurora"):
-            await catalog.create(
-                ClusterSpec(name="x", origin={"source": "empty"}, like_aurora=True)
-            )
+        entries.first.store_settings(OPTED_OUT)
+        await fleet.create("tuesday", snapshot=True)
+        await fleet.create("restored", "tuesday")
+        await catalog.create(ClusterSpec(name="empty"))
+        listed = {x.spec.name: x.state.like_aurora for x in (await catalog.listing()).entries}
         reporting.cancel()
+    assert [name for name, is_on in listed.items() if is_on] == ["monday"]
+
+
+def store_as_release_1_2(directory, *, was_like_aurora):
+    with closing(sqlite3.connect(directory / STORE)) as store, store:
+        spec = json.loads(store.execute("SELECT json FROM spec").fetchone()[0])
+        del spec["aurora_defaults"]
+        spec |= {"like_aurora": True} if was_like_aurora else {}
+        store.execute("UPDATE spec SET json = ?", (json.dumps(spec),))
+        store.execute("PRAGMA user_version = 17")
+
+
+async def test_a_stored_cluster_gets_its_former_defaults_below_what_its_user_chose(tmp_path):
+    chosen = {"max_prepared_transactions": "200", "rds.logical_replication": "0"}
+    of_resource = {ATTRIBUTE: json.dumps({"settings": {"Autovacuum_Naptime": "7"}})}
+    async with served(tmp_path, first=ClusterSpec(attributes=of_resource)) as (_, entries, _):
+        entries.first.store_settings(chosen)
+    store_as_release_1_2(tmp_path, was_like_aurora=False)
+
     async with served(tmp_path) as (_, entries, _):
-        modes = {entry.spec.name: entry.spec.like_aurora for entry in entries}
-    assert modes == {FIRST: True, "monday": True, "restored": True, "empty": False}
+        migrated = entries.first.settings
+        entries.first.replace_settings({})
+    assert migrated["max_prepared_transactions"] == "200"
+    assert migrated["rds.logical_replication"] == "1"  # it had no effect, and slots would be lost
+    assert "autovacuum_naptime" not in migrated
+    assert migrated.items() >= {**OPTED_OUT, "rds.force_ssl": "0"}.items()
+    async with served(tmp_path) as (_, entries, _):
+        assert entries.first.settings == {}
+
+
+async def test_a_stored_cluster_that_was_like_aurora_gets_no_setting(tmp_path):
+    async with served(tmp_path):
+        pass
+    store_as_release_1_2(tmp_path, was_like_aurora=True)
+    async with served(tmp_path) as (_, entries, _):
+        assert entries.first.settings == {}
 
 
 async def test_only_postgres_without_a_chosen_locale_gets_auroras(tmp_path):
@@ -57,19 +89,7 @@ async def test_only_postgres_without_a_chosen_locale_gets_auroras(tmp_path):
         catalog = CatalogClient(channel)
         for name, (asked, locale) in cases.items():
             entry = await catalog.create(ClusterSpec(name=name, **asked))
-            assert (entry.spec.like_aurora, entry.spec.locale) == (True, locale)
-        assert not (await catalog.create(ClusterSpec(name="d", like_aurora=False))).spec.locale
-
-
-async def test_the_fleets_default_is_for_new_clusters_that_ask_for_no_mode(tmp_path):
-    async with served(tmp_path, first=ClusterSpec(fleet={"no_like_aurora": True})) as (
-        channel,
-        _,
-        _,
-    ):
-        catalog = CatalogClient(channel)
-        assert not (await catalog.create(ClusterSpec(name="a"))).spec.like_aurora
-        assert (await catalog.create(ClusterSpec(name="b", like_aurora=True))).spec.like_aurora
+            assert entry.spec.locale == locale
 
 
 @pytest.mark.parametrize(("option", "mode"), [("", True), ("1", True), ("0", False)])
@@ -85,20 +105,7 @@ async def test_the_first_volume_is_created_in_the_mode_of_the_option(
         await members.all_storage()
         stub = control_pb2_grpc.ControlStub(channel)
         heard = await stub.ComputeHeartbeat(Instance(stub, "db-1").request(), timeout=TIMEOUT_S)
-    assert (heard.order.kind, heard.like_aurora) == (Order.CREATE_VOLUME, mode)
-    assert heard.locale == (
-        locales.choose(locales.AURORA, POSTGRES, lambda _: None) if mode else ""
-    )
-
-
-async def test_the_option_is_refused_for_a_first_cluster_without_the_mode(tmp_path):
-    async with served(tmp_path):
-        pass
-    options = ("--insecure", f"--data-dir={tmp_path}", f"--port={free_ports(1)[0]}")
-    command = (sys.executable, "-m", "control_plane", "--like-aurora", *options)
-    run = await asyncio.to_thread(
-        subprocess.run, command, capture_output=True, text=True, check=False, timeout=TIMEOUT_S
-    )
-    assert run.returncode == 1
-    assert "Unset BOREAL_LIKE_AURORA" in run.stdout + run.stderr
-    assert "Traceback" not in run.stdout + run.stderr
+        first = await CatalogClient(channel).get(FIRST)
+    assert (heard.order.kind, like_aurora.is_on(heard.settings)) == (Order.CREATE_VOLUME, mode)
+    assert first.spec.fleet.no_like_aurora is not mode
+    assert heard.locale == locales.choose(locales.AURORA, POSTGRES, lambda _: None)

@@ -1,29 +1,16 @@
-"""Goal: a new fleet is like Aurora unless it opts out, and no command accepts --like-aurora and
-then leaves a cluster without that mode.
+"""Goal: a new fleet is like Aurora unless it opts out, and a stored one is left as it is.
 
-Method: the files of a fleet that was never started.
+Method: the change that `boreal up` would ask of the catalog, for a fleet that was never started.
 """
 
-from dataclasses import replace
+import json
 
 import pytest
-from click.testing import CliRunner
 
-from boreal.errors import BadUsage
 from boreal.local import cluster
-from boreal.operations.engine_choice import mode_of
-from boreal.operations.reporter import Silent
-from boreal.testing.requirements import Requirements
-from boreal_cli.main import main
-
-
-@pytest.mark.parametrize("options", [(), ("--cluster=main",)])
-def test_up_refuses_the_option_for_a_cluster_without_the_mode(config, options):
-    arguments = ["up", f"--data-dir={config.data_dir}", "--like-aurora", *options]
-    result = CliRunner().invoke(main, arguments)
-    assert result.exit_code == 2
-    assert "NAME --like-aurora" in " ".join(result.output.split())
-    assert cluster.load(config.data_dir) == config
+from boreal.model import like_aurora
+from boreal.operations.prepare import change_asked_for
+from boreal.operations.up_options import UpOptions
 
 
 @pytest.mark.parametrize(
@@ -36,25 +23,21 @@ def test_up_refuses_the_option_for_a_cluster_without_the_mode(config, options):
         ("1", None, True),
     ],
 )
-def test_a_new_fleet_is_like_aurora_unless_it_opts_out(monkeypatch, variable, asked, expected):
-    monkeypatch.setenv("BOREAL_LIKE_AURORA", variable)
-    assert mode_of(None, Silent(), asked=asked) is expected
+def test_a_new_fleet_is_like_aurora_unless_it_opts_out(
+    config, monkeypatch, variable, asked, expected
+):
+    monkeypatch.setenv(like_aurora.VARIABLE, variable)
+    change = change_asked_for(UpOptions(data_dir=config.data_dir, like_aurora=asked), config, None)
+    assert like_aurora.is_on(change.settings) is expected
+    assert (change.like_aurora is not False) is expected
 
 
-def test_up_keeps_the_mode_of_a_stored_cluster(config):
-    assert not mode_of(config, Silent(), asked=None)
-    replace(config, like_aurora=True).save()
-    for asked in (None, True, False):
-        assert mode_of(cluster.load(config.data_dir), Silent(), asked=asked)
+def test_the_variable_does_not_change_a_stored_fleet(config, monkeypatch):
+    monkeypatch.setenv(like_aurora.VARIABLE, "0")
+    assert not change_asked_for(UpOptions(data_dir=config.data_dir), config, config)
 
 
-def test_the_fixtures_take_a_running_fleet_only_in_the_mode_that_they_need(config):
-    like_aurora = replace(config, like_aurora=True)
-    for asked, fleet in ((None, like_aurora), (True, like_aurora), (False, config)):
-        required = Requirements(like_aurora=asked)
-        assert [x for x in (config, like_aurora) if required.accepts_default_fleet(x)] == [fleet]
-        required.check(fleet)
-    with pytest.raises(BadUsage, match="is not like Aurora"):
-        Requirements(like_aurora=True).check(config)
-    with pytest.raises(BadUsage, match="is like Aurora"):
-        Requirements(like_aurora=False).check(like_aurora)
+def test_a_cluster_file_of_release_1_2_opens(config):
+    path = config.data_dir / "cluster.json"
+    path.write_text(json.dumps(json.loads(path.read_text()) | {"like_aurora": True}))
+    assert cluster.load(config.data_dir) == config

@@ -103,14 +103,18 @@ class PhysicalPostgres:
         return [
             *findings,
             note("all databases are copied", names),
-            note("the server's configuration is not copied; see `boreal settings`"),
+            note("of its configuration, only what replaces Aurora's defaults is copied"),
             note("the new cluster takes no clients until --finish"),
             note("the source keeps its WAL for the import until --finish or --abort"),
         ]
 
     def check_settings(self, defaults: Mapping[str, str]) -> Sequence[Finding]:
-        """Compare the server's configuration with the new cluster's defaults."""
-        return server_settings.check_settings(self._first, defaults)
+        """Compare the server's configuration with the new cluster's."""
+        return server_settings.check_settings(self._first, {**defaults, **self.initial_settings()})
+
+    def initial_settings(self) -> Mapping[str, str]:
+        """Return the source's values in place of Aurora's defaults."""
+        return server_settings.instead_of_auroras(self._first)
 
     def other_databases(self) -> list[str]:
         """List the databases besides the one that the URL names, except those still as initdb made

@@ -9,7 +9,7 @@ from boreal.engines.differences.model import in_force
 from boreal.engines.differences.mysql_refusals import REFUSALS
 from boreal.engines.mysql import binlog
 from boreal.engines.mysql.binaries import MysqlBinaries
-from boreal.model import aurora_versions
+from boreal.model import aurora_versions, like_aurora
 from boreal.quorum import SIX_WAY
 from boreal.system import libraries
 from compute_node.config import ComputeConfig
@@ -98,7 +98,7 @@ def options(config: ComputeConfig, *, writer: bool) -> dict[str, str]:
         "plugin_load": _LIBRARY,
         "aurora": "FORCE_PLUS_PERMANENT",
         **_versions(config),
-        "aurora_like_aurora": "ON" if config.like_aurora else "OFF",
+        "aurora_like_aurora": "ON" if like_aurora.is_on(dict(config.settings)) else "OFF",
         "aurora_refusals": "\n".join(
             f"{each.rule}|{each.code}|{each.message}"
             for each in in_force(REFUSALS, dict(config.settings))
@@ -117,9 +117,8 @@ def options(config: ComputeConfig, *, writer: bool) -> dict[str, str]:
 
 
 def _versions(config: ComputeConfig) -> dict[str, str]:
-    requested = config.aurora_version or aurora_versions.NEWEST
+    version = config.aurora_version or aurora_versions.NEWEST
     return {
-        "aurora_version": requested if config.like_aurora else aurora_versions.NEWEST,
-        "aurora_requested_version": requested,
-        "aurora_mysql_version": aurora_versions.mysql_version(requested),
+        "aurora_version": version,
+        "aurora_mysql_version": aurora_versions.mysql_version(version),
     }

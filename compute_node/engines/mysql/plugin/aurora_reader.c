@@ -1,4 +1,4 @@
-/* --like-aurora: the errors that clients get from Aurora's readers. */
+/* The errors that clients get from Aurora's readers. */
 #include "plugin.h"
 
 #include <pthread.h>
@@ -42,7 +42,7 @@ reword_read_only_errors(void)
 {
 	static pthread_once_t once = PTHREAD_ONCE_INIT;
 
-	if (options.reader && options.like_aurora)
+	if (options.reader)
 		pthread_once(&once, wrap_error_handler);
 }
 

@@ -1,5 +1,5 @@
 /*
- * --like-aurora: clients have no binlog until the setting binlog_format turns it on, and never on a
+ * Clients have no binlog until the setting binlog_format turns it on, and never on a
  * reader. The server's own binlog stays on, in row format and with GTIDs, for Boreal's accounts.
  *
  * This file handles statements and commands. shown_variables.c handles the system variables.
@@ -17,18 +17,11 @@ is_binlog_enabled(void)
 	return !options.reader && strcasecmp(options.binlog_format, "OFF") != 0;
 }
 
-/* In either mode: whether Aurora's rules for the binlog concern the session's present statement. */
-static bool
-is_subject_to_rules(Session *session)
-{
-	return session && !has_comment && !is_replication_applier(session) && is_client(session) &&
-		   !is_account(session, BLUE_GREEN);
-}
-
 bool
 sees_auroras_binlog(Session *session)
 {
-	return options.like_aurora && is_subject_to_rules(session);
+	return session && !has_comment && !is_replication_applier(session) && is_client(session) &&
+		   !is_account(session, BLUE_GREEN);
 }
 
 void
@@ -104,7 +97,7 @@ refuse_show_binlogs(Lexer lexer)
 	Session *session = current_session();
 
 	(void) lexer;
-	return !is_binlog_enabled() && is_subject_to_rules(session) &&
+	return !is_binlog_enabled() && sees_auroras_binlog(session) &&
 		   refuse_like_aurora(session, "binary_logs", NULL);
 }
 
@@ -113,12 +106,11 @@ init_binlog(void)
 {
 	if (!options.binlog_format || !options.gtid_mode || !options.enforce_gtid_consistency)
 		return false;
-	return !options.like_aurora ||
-		   (replace_method(show_binlog_status_methods, (Method) show_binlog_status,
-						   (Method) execute_show_status) &&
-			replace_method(show_binlog_events_methods, (Method) show_binlog_events,
-						   (Method) execute_show_events) &&
-			init_shown_variables());
+	return replace_method(show_binlog_status_methods, (Method) show_binlog_status,
+						  (Method) execute_show_status) &&
+		   replace_method(show_binlog_events_methods, (Method) show_binlog_events,
+						  (Method) execute_show_events) &&
+		   init_shown_variables();
 }
 
 /* --- binlog clients -------------------------------------------------------------------------- */
@@ -130,7 +122,7 @@ refuse_binlog_dump(Session *session, const CommandEvent *event)
 	if (event->command != COM_BINLOG_DUMP && event->command != COM_BINLOG_DUMP_GTID)
 		return false;
 	has_comment = false;
-	if (!is_subject_to_rules(session))
+	if (!sees_auroras_binlog(session))
 		return false;
 	if (!is_binlog_enabled())
 		return refuse_like_aurora(session, "binlog_dump", NULL);
@@ -151,7 +143,7 @@ static bool
 distrusts_creators(Session *session)
 {
 	return is_binlog_enabled() && !options.log_bin_trust_function_creators &&
-		   is_subject_to_rules(session);
+		   sees_auroras_binlog(session);
 }
 
 bool
@@ -198,7 +190,7 @@ refuse_function(Lexer lexer)
 /*
  * The dump of a server with GTIDs turns the binlog off and sets gtid_purged. No user may do that,
  * and a reload needs neither. Only mysqldump's spelling is ignored; any other gets the usual error,
- * and so does this one with --like-aurora.
+ * and so does this one unless boreal.like_aurora is off.
  */
 void
 ignore_dump_settings(Session *session, Lexer after_set)

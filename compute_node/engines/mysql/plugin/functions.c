@@ -46,7 +46,7 @@ version(Call *call, Arguments *arguments, char *short_result, unsigned long *len
 		unsigned char *is_null, unsigned char *failed)
 {
 	(void) arguments, (void) short_result, (void) is_null, (void) failed;
-	snprintf(call->buffer, VERSION_BYTES, "%s", options.shown_version);
+	snprintf(call->buffer, VERSION_BYTES, "%s", options.version);
 	*length = strlen(call->buffer);
 	return call->buffer;
 }

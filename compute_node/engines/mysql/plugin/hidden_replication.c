@@ -1,5 +1,5 @@
 /*
- * --like-aurora: hides from clients that readers replicate the binlog.
+ * Hides from clients that readers replicate the binlog.
  *
  * Aurora's readers do not, and tools act on the replicas that they find: pt-online-schema-change
  * connects to them and waits for their lag. The agent's sessions see everything.
@@ -29,8 +29,7 @@ hide_replication(Session *session, const CommandEvent *event)
 		event->command == COM_BINLOG_DUMP || event->command == COM_BINLOG_DUMP_GTID;
 	const bool starts = event->kind == COMMAND_START;
 
-	if (!options.like_aurora || !(is_dump || event->command == COM_REGISTER_REPLICA) ||
-		is_client(session))
+	if (!(is_dump || event->command == COM_REGISTER_REPLICA) || is_client(session))
 		return;
 	if (is_dump)
 		replace_dump(starts ? NULL : session, starts ? session : NULL);
@@ -80,11 +79,10 @@ wrap_visitor(Method *methods, VisitSession **original, VisitSession *wrapper)
 bool
 init_hidden_replication(void)
 {
-	if (!options.like_aurora ||
-		(wrap_visitor(list_process_methods, &list_process, list_unless_hidden) &&
-		 wrap_visitor(fill_process_methods, &fill_process, fill_unless_hidden) &&
-		 replace_method(show_replica_status_methods, (Method) show_replica_status,
-						(Method) show_no_channel)))
+	if (wrap_visitor(list_process_methods, &list_process, list_unless_hidden) &&
+		wrap_visitor(fill_process_methods, &fill_process, fill_unless_hidden) &&
+		replace_method(show_replica_status_methods, (Method) show_replica_status,
+					   (Method) show_no_channel))
 		return true;
 	fprintf(stderr, "Boreal's plugin cannot hide the readers' replication in this build of MySQL. "
 					"Use the bundled MySQL\n");

@@ -1,9 +1,9 @@
 /*
- * --like-aurora: the rules of what Aurora refuses.
+ * The rules of what Aurora refuses.
  *
  * The rules are data (boreal/engines/differences). The agent passes them in aurora_refusals, each
  * as a line "rule|error number|message". Other files detect what a session does, and report it to
- * refuse_like_aurora in either mode.
+ * refuse_like_aurora, which only logs it while the setting boreal.like_aurora is off.
  */
 #include "plugin.h"
 

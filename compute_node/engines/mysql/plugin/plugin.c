@@ -4,13 +4,13 @@
  *	plugin.c			their declarations; @@aurora_version, @@aurora_server_id, @@innodb_read_only
  *	abi_check.c			refuses a server whose binary interface differs from server.h
  *	functions.c			aurora_version(), the rows of Aurora's status tables, and the agent's own
- *	like_aurora.c		--like-aurora: refuses what Aurora refuses, or only logs that
+ *	like_aurora.c		refuses what Aurora refuses, or only logs that
  *	rewrite.c			edits a query before it is parsed
  *	version_3.c			MySQL 8.0's keywords and variables; the version that clients see
  *	version_3_statements.c	translates 8.0's statements, and refuses those that 8.4 added
  *	guard.c				refuses what the volume cannot store, and what no privilege prevents
- *	binlog.c			--like-aurora: hides the binlog until binlog_format is set
- *	shown_variables.c	--like-aurora: the values of the binlog variables and read-only flags
+ *	binlog.c			hides the binlog until binlog_format is set
+ *	shown_variables.c	the values of the binlog variables and read-only flags
  *	privileges.c		MySQL 8.0's SET_USER_ID
  *	replay.c			an applier replays only what its agent allows, under the source's settings
  *	cascades.c			an applier's foreign keys change the rows that the writer's did
@@ -25,8 +25,8 @@
  *	write_counters.c	counts the clients' commits and refused writes
  *	virtual_table.c		wraps methods of the server's classes for other files
  *	session_variables.c	Aurora's session variables
- *	aurora_reader.c		--like-aurora: a reader's errors and temporary tables
- *	hidden_replication.c	--like-aurora: hides that readers replicate the binlog
+ *	aurora_reader.c		a reader's errors and temporary tables
+ *	hidden_replication.c	hides that readers replicate the binlog
  *	authentication.c	IAM tokens, and the agent's own login
  *	connections.c		reserves connections for Boreal
  *	session_report.c	tells RDS Proxy what a command has left in its session
@@ -60,15 +60,14 @@ static Variable *variables[] = {
 	&(Variable){.flags = VARIABLE_READ_ONLY | VARIABLE_STRING,
 				.name = "version",
 				.comment = "The Aurora version that drivers see",
-				.value = &options.shown_version},
-	&(Variable){.flags = VARIABLE_READ_ONLY | VARIABLE_STRING | VARIABLE_HIDDEN,
-				.name = "requested_version",
-				.comment = "The Aurora version whose SQL is accepted",
 				.value = &options.version},
 	OPTION(mysql_version, VARIABLE_STRING | VARIABLE_HIDDEN, "The MySQL version of that"),
 	OPTION(server_id, VARIABLE_STRING, "The name of this instance"),
 	OPTION(reader, VARIABLE_BOOL | VARIABLE_HIDDEN, "Whether this instance is a reader"),
-	OPTION(like_aurora, VARIABLE_BOOL | VARIABLE_HIDDEN, "Whether Aurora's refusals apply"),
+	&(Variable){.flags = VARIABLE_BOOL,
+				.name = "like_aurora",
+				.comment = "The cluster's setting boreal.like_aurora",
+				.value = &options.like_aurora},
 	OPTION(refusals, VARIABLE_STRING | VARIABLE_HIDDEN, "What Aurora refuses"),
 	OPTION(status_file, VARIABLE_STRING | VARIABLE_HIDDEN, "The rows of replica_host_status"),
 	OPTION(global_status_file, VARIABLE_STRING | VARIABLE_HIDDEN, "The rows of aurora_global_db_*"),
@@ -129,8 +128,7 @@ init(void *plugin)
 		return 1;
 	if (!options.version || !options.server_id || !options.status_file ||
 		!options.global_status_file || !options.login_socket || !options.agent_uid ||
-		!options.budget_file || !options.volume_nodes || !options.shown_version ||
-		!options.mysql_version)
+		!options.budget_file || !options.volume_nodes || !options.mysql_version)
 	{
 		fprintf(stderr, "Boreal's plugin lacks one of its options aurora_*\n");
 		return 1;

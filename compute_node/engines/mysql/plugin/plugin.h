@@ -11,7 +11,7 @@
 #define IMPORT_APPLIER "boreal_import"
 #define MASTER_ROLE "rds_superuser_role"
 #define REPLICATION "boreal_replication"
-/* It exempts a query of Boreal's tools from --like-aurora (engines/mysql/tool_comment.py). */
+/* It exempts a query of Boreal's tools from Aurora's rules (engines/mysql/tool_comment.py). */
 #define TOOL_COMMENT "/* Boreal */"
 /* Replaces a disabled engine's name in a query. Its spelling tells it from a client's InnoDB. */
 #define SUBSTITUTE_ENGINE "iNNODB"
@@ -22,7 +22,7 @@ typedef struct Options
 	char *version, *server_id, *status_file, *global_status_file, *login_socket, *agent_uid;
 	char *replay_socket, *topology_socket, *fault_socket, *budget_file, *volume_nodes;
 	char *refusals;
-	char *shown_version, *mysql_version; /* of Aurora, and of MySQL with --like-aurora */
+	char *mysql_version; /* as clients see it */
 	bool reader, read_only, like_aurora;
 	char *binlog_format, *gtid_mode, *enforce_gtid_consistency; /* as the user has set them */
 	bool log_bin_trust_function_creators;
@@ -56,7 +56,7 @@ bool init_like_aurora(void);
 bool is_version_3(void); /* of Aurora MySQL, in either mode */
 /*
  * Reports that a client does what a rule of boreal/engines/differences describes, to `object`
- * (which may be NULL). With --like-aurora it raises the rule's error and returns true. Otherwise it
+ * (which may be NULL). With like_aurora it raises the rule's error and returns true. Otherwise it
  * logs once.
  */
 bool refuse_like_aurora(Session *, const char *rule, const char *object);

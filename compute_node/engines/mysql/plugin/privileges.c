@@ -26,7 +26,7 @@ replace_set_user_id(Lexer after_verb, const ParseEvent *event)
 	const Token name = find_privilege(after_verb);
 	const Text query = event->query;
 
-	if (!name.kind || (options.like_aurora && !is_version_3()))
+	if (!name.kind || !is_version_3())
 		return;
 
 	char *text = server_malloc(0, query.length + sizeof SUCCESSORS, 0), *output = text;

@@ -1,5 +1,5 @@
 /*
- * --like-aurora: shows clients Aurora's values of the binlog's variables and the read-only flags.
+ * Shows clients Aurora's values of the binlog's variables and the read-only flags.
  *
  * @@name, SHOW VARIABLES and the Performance Schema all get a value from two virtual methods of
  * sys_var. Each variable here gets a copy of its class's virtual table, in which those are wrapped.

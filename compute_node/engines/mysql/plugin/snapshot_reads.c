@@ -12,8 +12,8 @@
  * Such a transaction therefore runs as READ COMMITTED. InnoDB takes the level from the session in
  * store_lock, so changing it there covers every way to choose it, and every kind of read.
  *
- * With --like-aurora every level runs as REPEATABLE READ, except READ COMMITTED in a session that
- * has aurora_read_replica_read_committed on.
+ * As on Aurora, every level runs as REPEATABLE READ, except READ COMMITTED in a session that has
+ * aurora_read_replica_read_committed on. With boreal.like_aurora off, that is only logged.
  */
 #include "plugin.h"
 

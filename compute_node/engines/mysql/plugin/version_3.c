@@ -1,6 +1,6 @@
 /*
  * The server's state that follows the requested version of Aurora: its keywords, the variables that
- * 8.4 removed, and with --like-aurora the version that clients see.
+ * 8.4 removed, and the version that clients see.
  */
 #include "plugin.h"
 
@@ -150,7 +150,7 @@ show_requested_version(void)
 bool
 init_version_3(void)
 {
-	if (register_removed_variables() && (!options.like_aurora || show_requested_version()) &&
+	if (register_removed_variables() && show_requested_version() &&
 		(!is_version_3() || (remove_reserved_words() && init_version_3_statements())))
 		return true;
 	fprintf(stderr,

@@ -1,7 +1,7 @@
 /*
  * The statements in which MySQL 8.0, and so Aurora's version 3, differs from 8.4.
  *
- * Those that 8.4 removed are translated before they are parsed. With --like-aurora those that it
+ * Those that 8.4 removed are translated before they are parsed. Those that it
  * added are refused. rewrite.c explains which edits are possible.
  */
 #include "plugin.h"
@@ -179,8 +179,7 @@ send_column_in_former_terms(void *protocol, ResultColumn *column, const void *ch
 {
 	Session *session = current_session();
 	const int command = thd_sql_command(session);
-	/* Without --like-aurora, SHOW SLAVE HOSTS keeps the columns that it has in release 1.1. */
-	const bool lists_hosts = command == show_replicas_command && options.like_aurora;
+	const bool lists_hosts = command == show_replicas_command;
 
 	if (!(lists_hosts || command == show_replica_status_command) || !is_translated(session))
 		return send_column(protocol, column, character_set);
@@ -393,18 +392,17 @@ check_added(Session *session, Token first, Lexer after)
 void
 rewrite_for_version(Session *session, const ParseEvent *event, Lexer start)
 {
-	if (options.like_aurora && !is_version_3())
+	if (!is_version_3())
 		return;
 
 	Lexer after = start;
 	const Token first = next_token(&after);
 
-	if (is_keyword(first, "show") || (is_version_3() && is_keyword(first, "purge")))
+	if (is_keyword(first, "show purge"))
 		translate_master_logs(after);
 	if (is_keyword(first, "show start stop reset flush"))
 		translate_phrase(event, first, start);
-	if (!is_version_3() || begins_with(event->query, TRANSLATED) ||
-		begins_with(event->query, TOOL_COMMENT))
+	if (begins_with(event->query, TRANSLATED) || begins_with(event->query, TOOL_COMMENT))
 		return;
 	if (is_keyword(first, "lock"))
 		remove_low_priority(after);

@@ -179,8 +179,8 @@ class MysqlDeployment(Deployment):
         return response
 
     def _require_binlog(self) -> None:
-        """Require binary logging, in any format, of a `--like-aurora` cluster. BadUsage if off."""
-        if self._config.like_aurora and not is_enabled(dict(self._mysqld().started_with)):
+        """Require binary logging, in any format. Raises BadUsage if it is off."""
+        if not is_enabled(dict(self._mysqld().started_with)):
             raise BadUsage(f"blue/green deployments need binary logging. {ENABLE_BINLOG}")
 
     async def _fingerprints(self) -> dict[str, str]:

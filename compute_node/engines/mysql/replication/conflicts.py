@@ -3,7 +3,7 @@
 A transaction holds a metadata lock on each table that it has opened. Replicated DDL waits for it,
 and every later query on that table waits for the DDL. Row changes wait only for locks such as that
 of LOCK TABLES, because a reader's sessions take no row locks (`plugin/snapshot_reads.c`).
-With --like-aurora, DDL on a table does not wait: Aurora's readers end such sessions at once.
+DDL on a table does not wait: Aurora's readers end such sessions at once.
 """
 
 from __future__ import annotations
@@ -98,12 +98,10 @@ class Lock(NamedTuple):
 
 
 class Conflicts:
-    """Ends the sessions that have kept the applier waiting for a lock for `MAX_WAIT_S`."""
+    """Ends the sessions that block a table's DDL at once, and other blockers after `MAX_WAIT_S`."""
 
-    def __init__(self, session: Session, *, ddl_waits: bool) -> None:
-        """Watch through `session`. Unless `ddl_waits`, blockers of table DDL are ended at once."""
+    def __init__(self, session: Session) -> None:
         self._session = session
-        self._ddl_waits = ddl_waits
         self._waiting_since = math.inf
 
     def reset(self) -> None:
@@ -120,7 +118,7 @@ class Conflicts:
         self._waiting_since = min(self._waiting_since, now) if appliers else math.inf
         if now - self._waiting_since >= MAX_WAIT_S:
             blockers = await self._blockers(appliers)
-        elif appliers and not self._ddl_waits:
+        elif appliers:
             blockers = await self._ddl_blockers(appliers)
         else:
             return

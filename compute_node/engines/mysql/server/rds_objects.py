@@ -1,7 +1,6 @@
 """Adds Aurora's account rdsadmin, and the procedures that volumes up to release 1.1 lack.
 
-A new volume is created with the procedures, and a writer adds them to an older one. The account
-exists only with `--like-aurora`, because elsewhere users may create one of that name.
+A new volume is created with the procedures, and a writer adds them to an older one.
 """
 
 from __future__ import annotations
@@ -42,7 +41,7 @@ _HAS_ACCOUNT: Final = "SELECT 1 FROM mysql.user WHERE user = %s"
 _log = logs.Log()
 
 
-async def add_missing(session: Session, *, like_aurora: bool) -> None:
+async def add_missing(session: Session) -> None:
     """Create Aurora's procedures and account where missing. After a failure the next writer
     retries.
 
@@ -55,7 +54,7 @@ async def add_missing(session: Session, *, like_aurora: bool) -> None:
         if not await session.execute(_IS_COMPLETE, (_LAST_PROCEDURE,)):
             for statement in STATEMENTS:
                 await session.execute(statement)
-        if like_aurora and not await session.execute(_HAS_ACCOUNT, (RDS_ADMIN,)):
+        if not await session.execute(_HAS_ACCOUNT, (RDS_ADMIN,)):
             await session.execute(_CREATE_ACCOUNT)
     except pymysql.DatabaseError as error:
         _log.warning("Aurora's account and procedures were not added", why=str(error))

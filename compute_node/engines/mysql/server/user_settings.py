@@ -32,13 +32,7 @@ from compute_node.engines.mysql.server.session import Session
 _BUFFER_POOL = "innodb_buffer_pool_size"
 _CHARACTER_SET, _COLLATION = "character_set_server", "collation_server"
 _READ_ONLY, _SCHEDULER = "read_only", "event_scheduler"
-_OWN_DEFAULTS = (
-    _BUFFER_POOL,
-    "max_connections",
-    "thread_cache_size",
-    "local_infile",
-    "binlog_row_metadata",
-)
+_OWN_DEFAULTS = (_BUFFER_POOL, "thread_cache_size", "local_infile")
 """The settings for which Boreal's default differs from MySQL's."""
 _CHECKED_BY_SERVER = frozenset(
     name
@@ -107,9 +101,7 @@ class UserSettings:
             _log_problems(self._validate(chosen).problems)
 
     def reconfigure(self, config: ComputeConfig) -> None:
-        """Adopt a changed instance configuration, whose Aurora mode and version determine
-        defaults.
-        """
+        """Adopt a changed instance configuration, whose Aurora version determines defaults."""
         if config != self._config:
             self._config = config
             self._changed.set()
@@ -215,7 +207,7 @@ class UserSettings:
         """Return the defaults that Boreal sets in place of MySQL's own."""
         config = self._config
         defaults = {name: PARAMETERS[name].default for name in _OWN_DEFAULTS}
-        defaults |= defaults_of(config.aurora_version, like_aurora=config.like_aurora)
+        defaults |= defaults_of(config.aurora_version)
         if config.tls_dir is None:  # nobody could log in
             defaults.pop(_REQUIRE_TLS, None)
         return defaults
@@ -227,10 +219,10 @@ class UserSettings:
             if pool_bytes > memory_mib * _MIB:
                 raise BadUsage(f"{name} exceeds the {memory_mib} MiB of {self._config.name}")
             return pool_bytes
-        if name == "max_connections" and self._config.like_aurora:
+        if name == "max_connections":
             least_mib = _SMALLEST_SERVERLESS_MIB if self._capacity else _SMALLEST_CLASS_MIB
             size = replace(size, memory_mib=max(size.memory_mib, least_mib))
-        value = value_of(name, text, size, like_aurora=self._config.like_aurora)
+        value = value_of(name, text, size)
         if name in {_REQUIRE_TLS, "tls_version"} and value and self._config.tls_dir is None:
             raise BadUsage(f"{name} needs TLS, and {self._config.name} runs without it")
         return value
@@ -313,9 +305,8 @@ async def _set_one(session: Session, scope: str, name: str, value: Value) -> str
             # Turning it off would end the super_read_only of a reader or an import channel.
             await session.execute("SET GLOBAL read_only = @@aurora_read_only OR @@super_read_only")
         elif name in OF_THE_PLUGIN:
-            await session.execute(
-                f"SET GLOBAL aurora_{name.removeprefix('aurora_')} = %s", (value,)
-            )
+            suffix = name.removeprefix("aurora_").removeprefix("boreal.")
+            await session.execute(f"SET GLOBAL aurora_{suffix} = %s", (value,))
         else:
             await session.execute(f"SET {scope} {name} = %s", (value,))
     except pymysql.DatabaseError as error:
@@ -335,7 +326,9 @@ async def _states(
     awaiting = {
         name
         for name, each in PARAMETERS.items()
-        if each.is_static and str(values.get(name, each.default)) != started.get(name, each.default)
+        if each.is_static
+        and name not in OF_THE_AGENT
+        and str(values.get(name, each.default)) != started.get(name, each.default)
     }
     if (performance_schema.PARAMETER in values) != (performance_schema.PARAMETER in started):
         awaiting.add(performance_schema.PARAMETER)  # unset is neither 0 nor 1

@@ -1,9 +1,4 @@
-/*
- * rds.allowed_extensions: "*", or the only extensions that CREATE EXTENSION may install.
- *
- * Without like_aurora a session may SET it, as it may any undefined name with a dot. Only the value
- * of postgresql.conf counts and is shown.
- */
+/* rds.allowed_extensions: "*", or the only extensions that CREATE EXTENSION may install. */
 #include "extension.h"
 
 #include "catalog/objectaccess.h"
@@ -14,7 +9,6 @@
 #include "miscadmin.h"
 #include "utils/fmgroids.h"
 #include "utils/guc.h"
-#include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
 #define SEPARATORS ", \t\""
@@ -22,27 +16,6 @@
 static char *configured;
 
 static object_access_hook_type next_access;
-
-/* An assign hook would miss the reloads in a session that has set its own value. */
-static bool
-note_configured(char **value, pg_attribute_unused() void **extra, GucSource source)
-{
-	if (source <= PGC_S_ARGV)
-	{
-		char *former = configured;
-
-		configured = MemoryContextStrdup(TopMemoryContext, *value);
-		if (former)
-			pfree(former);
-	}
-	return true;
-}
-
-static const char *
-show_configured(void)
-{
-	return configured;
-}
 
 static bool
 is_allowed(const char *name)
@@ -97,11 +70,9 @@ on_access(ObjectAccessType access, Oid class, Oid object, int column, void *argu
 void
 init_allowed_extensions(void)
 {
-	static char *of_session;
-
-	DefineCustomStringVariable(
-		"rds.allowed_extensions", "Lists the extensions that users may create.", NULL, &of_session,
-		"*", like_aurora ? PGC_SIGHUP : PGC_USERSET, 0, note_configured, NULL, show_configured);
+	DefineCustomStringVariable("rds.allowed_extensions",
+							   "Lists the extensions that users may create.", NULL, &configured,
+							   "*", PGC_SIGHUP, 0, NULL, NULL, NULL);
 	next_access = object_access_hook;
 	object_access_hook = on_access;
 }

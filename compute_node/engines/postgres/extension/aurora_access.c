@@ -1,5 +1,5 @@
 /*
- * What clients can reach in a cluster with --like-aurora.
+ * The system databases and WAL positions that Aurora keeps from clients.
  *
  * The database rdsadmin is listed as open, and clients' logins are rejected. The master user owns
  * template1, but must leave it usable: the agent and pg_upgrade connect to it. Both are set up by
@@ -36,7 +36,7 @@ static ProcessUtility_hook_type next_utility;
 static void
 on_authenticated(Port *port, int status)
 {
-	if (status != STATUS_EOF && strcmp(port->database_name, CLOSED_DATABASE) == 0 &&
+	if (like_aurora && status != STATUS_EOF && strcmp(port->database_name, CLOSED_DATABASE) == 0 &&
 		port->hba->auth_method != uaPeer && strcmp(port->user_name, BLUE_GREEN_ROLE) != 0)
 		ereport(FATAL, (errcode(ERRCODE_INVALID_AUTHORIZATION_SPECIFICATION),
 						errmsg("pg_hba.conf rejects connection for host \"%s\", user \"%s\", "
@@ -150,8 +150,6 @@ init_aurora_access(void)
 	define_position("boreal.wal_insert_lsn", show_insert_lsn);
 	define_position("boreal.wal_flush_lsn", show_flush_lsn);
 	define_position("boreal.wal_replay_lsn", show_replay_lsn);
-	if (!like_aurora)
-		return;
 	prev_auth_hook = ClientAuthentication_hook;
 	ClientAuthentication_hook = on_authenticated;
 	next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;

@@ -50,7 +50,7 @@ is_hidden(const char *function, Datum key)
 	}
 	if (strcmp(function, "pg_get_replication_slots") == 0)
 		return strcmp(NameStr(*DatumGetName(key)), STORAGE_SLOT) == 0;
-	return aurora_refuses("extension", NameStr(*DatumGetName(key)));
+	return like_aurora && aurora_refuses("extension", NameStr(*DatumGetName(key)));
 }
 
 /* Calls a function that materializes its rows, and leaves out those that Aurora lacks. */
@@ -90,8 +90,6 @@ wrap_functions(void)
 	for (size_t i = 0; i < lengthof(rules); i++)
 		foreach(cell, objects_of_rule(rules[i]))
 			wrap_builtin(lfirst(cell), call_checked);
-	if (!like_aurora)
-		return;
 	wrap_builtin("pg_stat_get_wal_senders", call_filtered);
 	wrap_builtin("pg_get_replication_slots", call_filtered);
 	wrap_builtin("pg_available_extensions", call_filtered);
@@ -157,8 +155,6 @@ on_transaction(XactEvent event, void *unused)
 	has_logged_in = true;
 	if (RecoveryInProgress())
 		refuse_like_aurora("decoding-on-reader", NULL);
-	if (!like_aurora) /* otherwise wal_level makes PostgreSQL refuse the commands */
-		refuse_like_aurora("logical-decoding", NULL);
 }
 
 void

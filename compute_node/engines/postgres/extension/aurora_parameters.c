@@ -2,8 +2,7 @@
  * Aurora's parameters that change nothing in Boreal. They are defined so that pg_settings has them,
  * and shows what the parameter group says (aws_api/engines/no_effect.py).
  *
- * PostgreSQL accepts SET of any undefined name with a dot. So without like_aurora every session may
- * still set these, and numbers are strings, which no stored value can fail to be.
+ * Numbers are strings, which no stored value can fail to be.
  *
  * postgresql.conf is read before this library is loaded, and an unknown name without a dot is fatal
  * there. Such a parameter is set in the file by an alias: boreal.apg_ccm_enabled.
@@ -16,7 +15,7 @@ typedef struct Parameter
 {
 	const char *name;
 	const char *initial;
-	GucContext context; /* on Aurora */
+	GucContext context;
 } Parameter;
 
 static const Parameter flags[] = {
@@ -56,21 +55,15 @@ static const Parameter strings[] = {
 
 static const char description[] = "One of Aurora's parameters. Changing it has no effect.";
 
-static GucContext
-context_of(const Parameter *parameter)
-{
-	return like_aurora ? parameter->context : PGC_USERSET;
-}
-
 static void
 define_flag(const Parameter *flag, bool *value)
 {
 	*value = strcmp(flag->initial, "on") == 0;
 	if (!strchr(flag->name, '.')) /* the alias has the same variable */
 		DefineCustomBoolVariable(psprintf("boreal.%s", flag->name), description, NULL, value,
-								 *value, context_of(flag), GUC_NO_SHOW_ALL, NULL, NULL, NULL);
-	DefineCustomBoolVariable(flag->name, description, NULL, value, *value, context_of(flag), 0,
-							 NULL, NULL, NULL);
+								 *value, flag->context, GUC_NO_SHOW_ALL, NULL, NULL, NULL);
+	DefineCustomBoolVariable(flag->name, description, NULL, value, *value, flag->context, 0, NULL,
+							 NULL, NULL);
 }
 
 void
@@ -83,6 +76,5 @@ init_aurora_parameters(void)
 		define_flag(&flags[i], &flag_values[i]);
 	for (size_t i = 0; i < lengthof(strings); i++)
 		DefineCustomStringVariable(strings[i].name, description, NULL, &string_values[i],
-								   strings[i].initial, context_of(&strings[i]), 0, NULL, NULL,
-								   NULL);
+								   strings[i].initial, strings[i].context, 0, NULL, NULL, NULL);
 }

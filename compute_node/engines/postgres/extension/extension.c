@@ -1,7 +1,7 @@
 /*
  * Boreal's extension, loaded by shared_preload_libraries.
  *
- *	like_aurora.c		--like-aurora: refuses what Aurora refuses, or only logs that
+ *	like_aurora.c		refuses what Aurora refuses, or only logs that
  *	aurora_checks.c		detects the commands and function calls that Aurora refuses
  *	builtin_wrappers.c	wrappers for built-in functions
  *	aurora_access.c		the closed database rdsadmin; WAL positions for Boreal's own clients

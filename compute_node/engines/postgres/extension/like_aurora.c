@@ -1,9 +1,9 @@
 /*
- * --like-aurora: the cluster's mode, and the rules of what Aurora refuses.
+ * The rules of what Aurora refuses, and the setting boreal.like_aurora, which enforces them.
  *
  * The rules are data (boreal/engines/differences). The agent passes them in boreal.aurora_refusals,
  * each as a line "rule|SQLSTATE|message|remedy|only or except|object|object...". Other files detect
- * what a session does, and report it to refuse_like_aurora in either mode.
+ * what a session does, and report it to refuse_like_aurora whatever the setting is.
  */
 #include "extension.h"
 
@@ -24,7 +24,7 @@ typedef struct Rule
 	pg_atomic_flag *was_logged; /* shared; it lasts as long as the postmaster */
 } Rule;
 
-bool like_aurora;
+bool like_aurora = true;
 
 static List *rules;
 
@@ -134,7 +134,7 @@ refuse_like_aurora(const char *name, const char *object)
 	if (pg_atomic_test_set_flag(rule->was_logged))
 		ereport(LOG_SERVER_ONLY,
 				(errmsg("Aurora would refuse this (%s): %s", name, message_for(rule, object)),
-				 errhint("So does a cluster that is not created with --no-like-aurora."),
+				 errhint("It is allowed here because boreal.like_aurora is off."),
 				 errhidestmt(true))); /* it may have a password */
 }
 
@@ -143,8 +143,9 @@ init_like_aurora(void)
 {
 	static char *table;
 
-	DefineCustomBoolVariable("boreal.like_aurora", "Shows whether Aurora's refusals apply.", NULL,
-							 &like_aurora, false, PGC_POSTMASTER, 0, NULL, NULL, NULL);
+	DefineCustomBoolVariable("boreal.like_aurora", "Refuses what Aurora refuses.",
+							 "Otherwise that is only logged.", &like_aurora, true, PGC_SIGHUP, 0,
+							 NULL, NULL, NULL);
 	DefineCustomStringVariable("boreal.aurora_refusals", "Lists what Aurora refuses.", NULL, &table,
 							   "", PGC_POSTMASTER, GUC_NO_SHOW_ALL, NULL, NULL, NULL);
 	parse_rules(table);

@@ -5,8 +5,8 @@
  * that can change a membership: roles that joined get the attribute, roles that left lose it. A
  * role that got it by ALTER ROLE and never was a member keeps it.
  *
- * On Aurora the members do not have the attribute, and only superusers do. With --like-aurora the
- * system views show that. No user can read pg_authid itself.
+ * On Aurora the members do not have the attribute, and only superusers do. The system views
+ * show that. No user can read pg_authid itself.
  */
 #include "extension.h"
 
@@ -173,8 +173,6 @@ on_plan(Query *query, const char *text, int options, ParamListInfo parameters)
 void
 init_membership(void)
 {
-	if (!like_aurora)
-		return;
 	next_planner = planner_hook ? planner_hook : standard_planner;
 	planner_hook = on_plan;
 }

@@ -1,10 +1,10 @@
 /*
  * Aurora's predefined roles: they cannot be dropped or renamed, but some give way to users' roles.
  *
- * Earlier releases lacked rdsadmin, rds_password, rds_extension and rds_ad, so scripts create roles
- * of those names in order to load dumps from Aurora. Boreal therefore knows these four by fixed
- * OIDs. While a user's role has such a name, the predefined role has "boreal_" before it, and keeps
- * its members and its effect. The user's role has no special effect.
+ * A stored volume or an imported server may have users' roles that are named rdsadmin,
+ * rds_password, rds_extension or rds_ad. Boreal therefore knows these four by fixed OIDs. While a
+ * user's role has such a name, the predefined role has "boreal_" before it, and keeps its members
+ * and its effect. The user's role has no special effect.
  */
 #include "extension.h"
 
@@ -146,8 +146,7 @@ on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
 void
 init_predefined_roles(void)
 {
-	DefineCustomBoolVariable("boreal.imports_roles",
-							 "Lets new roles take predefined roles' names with --like-aurora too.",
+	DefineCustomBoolVariable("boreal.imports_roles", "Lets new roles take predefined roles' names.",
 							 NULL, &imports_roles, false, PGC_USERSET, GUC_NO_SHOW_ALL, NULL, NULL,
 							 NULL);
 	next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;

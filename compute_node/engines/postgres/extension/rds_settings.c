@@ -47,9 +47,8 @@ init_rds_settings(void)
 {
 	DefineCustomBoolVariable("rds.force_ssl", "Refuses connections without TLS.", NULL, &force_ssl,
 							 false, PGC_SIGHUP, 0, NULL, NULL, NULL);
-	DefineCustomBoolVariable("rds.logical_replication", "Enables logical decoding.",
-							 "Only a cluster that was created with --like-aurora needs it.",
-							 &logical_replication, true, PGC_POSTMASTER, 0, NULL, NULL, NULL);
+	DefineCustomBoolVariable("rds.logical_replication", "Enables logical decoding.", NULL,
+							 &logical_replication, false, PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	/* The agent reads the value itself; it is here only to be shown. */
 	DefineCustomIntVariable("boreal.storage_eviction_limit",
 							"Sets the MiB of WAL that are kept for a storage node that lags.",

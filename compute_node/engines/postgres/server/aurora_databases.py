@@ -1,7 +1,8 @@
-"""Aurora's system databases, for a cluster with `--like-aurora`: `rdsadmin`, and the owners.
+"""Aurora's system databases: the closed one, `rdsadmin`, and the owners of the templates.
 
-A writer sets them up before it admits clients. That covers new volumes, and major upgrades, which
-make a new template0. `extension/aurora_access.c` rejects logins to `rdsadmin`.
+A writer sets them up before it admits clients, unless it has started with boreal.like_aurora=0.
+That covers new volumes, and major upgrades, which make a new template0.
+`extension/aurora_access.c` rejects logins to `rdsadmin`.
 """
 
 from __future__ import annotations
@@ -35,7 +36,9 @@ async def set_up(server: AdminSessions) -> None:
         # FILE_COPY writes one WAL record, and reads no page from storage.
         options = f"owner {rdsadmin} template template0 strategy file_copy"
         await session.execute(f"create database {RDSADMIN} {options}".encode())
-    transaction = [f"revoke all on database {RDSADMIN} from public"]
+    transaction = []
+    if owners.get(RDSADMIN) in {None, FIXED_OIDS[RDSADMIN]}:  # else it is a user's
+        transaction.append(f"revoke all on database {RDSADMIN} from public")
     if owners["template1"] == BOOTSTRAP:
         transaction.append(f"alter database template1 owner to {master}")
     transaction.append(f"alter database template0 owner to {rdsadmin}")

@@ -27,6 +27,7 @@ from boreal.engines.postgres.settings import (
     render,
 )
 from boreal.errors import CorruptData
+from boreal.model import like_aurora
 from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
 from boreal.system.files import make_public_directory
 from boreal.system.socket_paths import ShortPaths
@@ -65,17 +66,17 @@ def _preloaded(config: ComputeConfig, binaries: PostgresBinaries, asked: str) ->
     )
 
 
-def _extensions(config: ComputeConfig, binaries: PostgresBinaries) -> list[str]:
-    """Return the build's extensions, limited with `--like-aurora` to those that Aurora offers."""
+def _extensions(binaries: PostgresBinaries, asked: Mapping[str, str]) -> list[str]:
+    """Return the build's extensions that a cluster with the `asked` settings can create."""
     names = sorted(binaries.extensions)
-    return [name for name in names if name in OFFERED_EXTENSIONS or not config.like_aurora]
+    return [name for name in names if name in OFFERED_EXTENSIONS or not like_aurora.is_on(asked)]
 
 
 def _fixed_defaults(
     config: ComputeConfig, major: Major, asked: Mapping[str, str]
 ) -> dict[str, str]:
     """Return the constant default settings, without those that cannot work on this instance."""
-    defaults = defaults_of(major, asked, like_aurora=config.like_aurora)
+    defaults = defaults_of(major, asked)
     fixed = {name: value for name, value in defaults.items() if not is_formula(value)}
     if config.tls_dir is None:
         fixed[FORCE_SSL] = "0"
@@ -106,10 +107,10 @@ def settings_of(config: ComputeConfig, binaries: PostgresBinaries) -> dict[str, 
         "superuser_reserved_connections": str(RESERVED),
         "recovery_end_command": PLACE_COMMAND,
         "boreal.skip_redo": "on",
-        **refusals.settings(asked, like_aurora=config.like_aurora),
+        **refusals.settings(asked),
         "cluster_name": config.identifier or config.name,
         # AWS's drivers recognize Aurora by the first entry.
-        "rds.extensions": ", ".join(("aurora_stat_utils", *_extensions(config, binaries))),
+        "rds.extensions": ", ".join(("aurora_stat_utils", *_extensions(binaries, asked))),
         **(PREWARM if prewarm.EXTENSION in binaries.extensions else {}),
         **(CRON_SETTINGS if "pg_cron" in asked.get(PRELOADED, "") else {}),
         **asked,

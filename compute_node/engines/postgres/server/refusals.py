@@ -10,14 +10,9 @@ from boreal.engines.differences.model import Refusal, in_force
 from boreal.engines.differences.postgres_refusals import REFUSALS
 
 
-def settings(chosen: Mapping[str, str], *, like_aurora: bool) -> dict[str, str]:
-    """Return the extension's settings for `--like-aurora`, and for the operations to reject as
-    Aurora does, given the user settings `chosen`.
-    """
-    return {
-        "boreal.like_aurora": "on" if like_aurora else "off",
-        "boreal.aurora_refusals": "\n".join(map(_line, in_force(REFUSALS, chosen))),
-    }
+def settings(chosen: Mapping[str, str]) -> dict[str, str]:
+    """Return the extension's setting that lists Aurora's refusals under the `chosen` settings."""
+    return {"boreal.aurora_refusals": "\n".join(map(_line, in_force(REFUSALS, chosen)))}
 
 
 def _line(refusal: Refusal) -> str:
@@ -25,6 +20,6 @@ def _line(refusal: Refusal) -> str:
     remedy = (
         f"To allow it, set the parameter {refusal.unless} and restart."
         if refusal.unless
-        else "A cluster that is created with --no-like-aurora allows it."
+        else "To allow it here, run `boreal settings boreal.like_aurora=0`."
     )
     return "|".join((refusal.rule, refusal.code, refusal.message, remedy, *scope))

@@ -89,12 +89,12 @@ class Postgres:
     @property
     def wal_level(self) -> str:
         """The wal_level that the server runs with."""
-        return defaults.wal_level(dict(self.started_with), like_aurora=self._config.like_aurora)
+        return defaults.wal_level(dict(self.started_with))
 
     @property
     def next_wal_level(self) -> str:
         """The wal_level that the server would have after a restart."""
-        return defaults.wal_level(dict(self._config.settings), like_aurora=self._config.like_aurora)
+        return defaults.wal_level(dict(self._config.settings))
 
     @property
     def slot_wal_limit(self) -> str:

@@ -64,21 +64,15 @@ def sized_defaults(
 ) -> dict[str, str]:
     """Return the default settings that depend on the instance's class or serverless capacity.
 
-    An instance without a size has none, except with `--like-aurora`: then its machine's size
-    counts.
+    An instance without either has the size of its machine.
     """
     size = size_of(capacity.max_acu) if capacity else own_size(config)
-    if size is None and not config.like_aurora:
-        return {}
-    values = _evaluated(
-        major, size or size_or_machine(config.data_dir), like_aurora=config.like_aurora
-    )
+    values = _evaluated(major, size or size_or_machine(config.data_dir))
     if capacity:
         values |= serverless_defaults(capacity, chosen)
     else:
         values[_CONNECTIONS] = str(_provisioned_connections(int(values[_CONNECTIONS]), chosen))
-    if config.like_aurora:  # otherwise it keeps the higher limit that a larger writer has had
-        values[CONNECTION_LIMIT] = values[_CONNECTIONS]
+    values[CONNECTION_LIMIT] = values[_CONNECTIONS]
     return values
 
 
@@ -97,7 +91,7 @@ def serverless_defaults(
         2 * shared_buffers_mib(memory_bytes),
         memory_bytes // _MIB // 4,
     )
-    by_formula = _evaluated(ORIGINAL, size_of(capacity.max_acu), like_aurora=False)[_CONNECTIONS]
+    by_formula = _evaluated(ORIGINAL, size_of(capacity.max_acu))[_CONNECTIONS]
     connections = min(int(by_formula), _connections_for_locks(chosen))
     if capacity.min_acu <= STEP_ACU:
         connections = min(connections, _MAX_CONNECTIONS_AT_LEAST_CAPACITY)
@@ -115,12 +109,12 @@ def own_size(config: ComputeConfig) -> Size | None:
     return None
 
 
-def _evaluated(major: Major, size: Size, *, like_aurora: bool) -> dict[str, str]:
+def _evaluated(major: Major, size: Size) -> dict[str, str]:
     memory_bytes = max(size.memory_mib, _SMALLEST_CLASS_MIB) * _MIB
     cpus = max(round(size.cpus), 1)
     return {
         name: str(formulas.evaluate(value, memory_bytes=memory_bytes, cpus=cpus))
-        for name, value in defaults_of(major, {}, like_aurora=like_aurora).items()
+        for name, value in defaults_of(major, {}).items()
         if formulas.is_formula(value)
     }
 

@@ -29,6 +29,7 @@ from boreal.engines.postgres.settings import (
 )
 from boreal.engines.postgres.trial_start import Setting, trial_start
 from boreal.errors import BadUsage, NotNow, ProcessFailed
+from boreal.model import like_aurora
 from boreal.model.capacity import CapacityRange
 from boreal.model.instance_size import Size, size_or_machine
 from boreal.observability import logs
@@ -47,10 +48,11 @@ _CURRENT_VALUES = """
     select lower(name), setting, current_setting(name), context = 'postmaster', short_desc
     from pg_catalog.pg_settings where lower(name) = any(%s::text[])
 """
-_KEPT_WITHOUT_TRIAL = (FORCE_SSL, LOGICAL_REPLICATION)
+_KEPT_WITHOUT_TRIAL = (FORCE_SSL, LOGICAL_REPLICATION, like_aurora.SETTING)
 """The settings that are accepted even if no trial start is possible.
 
-They cannot prevent a start. Without them TLS would be optional, and slots would be dropped.
+They cannot prevent a start. Without them slots would be dropped, and the server would not refuse
+what the user expects it to.
 """
 
 
@@ -66,15 +68,15 @@ class Validation:
     """All settings as reported by a trial start with the accepted user settings; empty if not
     known.
     """
-    limits_connections: bool = False
-    """Whether clients are limited to the accepted max_connections, even if the server's value has
-    to be higher for it to run as a standby.
-    """
 
     def over(self, defaults: Mapping[str, str]) -> dict[str, str]:
-        """Return the accepted settings merged over `defaults`, as `write_settings` needs them."""
-        limit = {CONNECTION_LIMIT: self.accepted[_CONNECTIONS]} if self.limits_connections else {}
-        return {**defaults, **self.accepted, **limit}
+        """Return the accepted settings merged over `defaults`, as `write_settings` needs them.
+
+        Clients are limited to the accepted max_connections, even if the server's value has to be
+        higher for it to run as a standby.
+        """
+        limit = self.accepted.get(_CONNECTIONS)
+        return {**defaults, **self.accepted, **({CONNECTION_LIMIT: limit} if limit else {})}
 
 
 def validate(
@@ -82,8 +84,6 @@ def validate(
     binaries: PostgresBinaries,
     wanted: Mapping[str, str],
     defaults: Mapping[str, str] = MappingProxyType({}),
-    *,
-    is_serverless: bool = False,
 ) -> Validation:
     """Find by trial starts which of the wanted settings PostgreSQL accepts.
 
@@ -109,12 +109,7 @@ def validate(
                 batches += [names[len(names) // 2 :], names[: len(names) // 2]]
             else:
                 problems |= dict.fromkeys(names, error.message)
-    # On a provisioned instance, a formula gives way to the value of a larger writer, unless the
-    # cluster is like Aurora.
-    limits = _CONNECTIONS in validation.accepted and (
-        is_serverless or config.like_aurora or not is_formula(wanted[_CONNECTIONS])
-    )
-    return replace(validation, problems=problems, limits_connections=limits)
+    return replace(validation, problems=problems)
 
 
 def _try(
@@ -192,9 +187,7 @@ class UserSettings:
         if not wanted and not self._validation.accepted:
             return Validation()  # most clusters have none, and start without a trial
         try:
-            arguments = (self._config, self._binaries, wanted, defaults)
-            is_serverless = isinstance(self._size, CapacityRange)
-            return await asyncio.to_thread(validate, *arguments, is_serverless=is_serverless)
+            return await asyncio.to_thread(validate, self._config, self._binaries, wanted, defaults)
         except ProcessFailed as error:
             kept = {
                 **self._validation.accepted,
@@ -265,9 +258,7 @@ class UserSettings:
                 arguments = (self._config, self._binaries, validation.accepted, self._defaults)
                 found = (await asyncio.to_thread(validate, *arguments)).found
         after = {name: found[name].value for name in changed & found.keys()}
-        raised = (after.keys() & least) - (
-            {_CONNECTIONS} if CONNECTION_LIMIT in settings else set()
-        )
+        raised = (after.keys() & least) - {_CONNECTIONS}
         return after | {name: str(max(int(after[name]), least[name])) for name in raised}
 
 
