@@ -26,31 +26,10 @@ settings.register_profile(
 )
 settings.load_profile("untimed")
 
-NOT_LIKE_AURORA = (
-    "tests/differential/",
-    "tests/e2e/imports/",
-    "tests/e2e/mysql/",
-    "tests/e2e/postgres/",
-    "tests/e2e/regions/",
-    "tests/e2e/versions/",
-    "tests/e2e/zero_etl/",
-    "tests/released/",
-)
-"""The suites whose new fleets opt out, as those of `long` do. The marker `like_aurora` opts in."""
-
-
-@pytest.hookimpl(tryfirst=True)
-def pytest_runtest_setup(item: pytest.Item) -> None:
-    """A hook and no fixture, because it must come before the fleets of wider scopes."""
-    opts_out = item.nodeid.startswith(NOT_LIKE_AURORA) or item.get_closest_marker("long")
-    if opts_out and not item.get_closest_marker("like_aurora"):
-        os.environ[like_aurora.VARIABLE] = "0"
-    else:
-        os.environ.pop(like_aurora.VARIABLE, None)
-
 
 def pytest_configure() -> None:
     os.environ.setdefault(PORTS_VARIABLE, "10000-32767")  # so that no cluster takes port 5432
+    os.environ.pop(like_aurora.VARIABLE, None)
     os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
     # A shell's background job ignores SIGINT, and so would the commands that tests interrupt.
     signal.signal(signal.SIGINT, signal.default_int_handler)

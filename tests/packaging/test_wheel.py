@@ -74,7 +74,6 @@ def test_an_installed_boreal_starts_and_has_its_extensions(user):
 
 
 @pytest.mark.long
-@pytest.mark.like_aurora
 def test_the_tutorial_runs(user):
     with running_fleet(user):
         run_page("tutorial.md", **user)

@@ -20,7 +20,6 @@ def capacities(cluster, name):
     return [each["capacity_acu"] or 0 for each in shown["instances"]]
 
 
-@pytest.mark.like_aurora
 def test_the_first_commands(running):
     _up, *commands, _down = example("boreal status --watch")
     said = run_commands(running.cluster, commands, {" --watch": ""})
@@ -28,7 +27,6 @@ def test_the_first_commands(running):
 
 
 @pytest.mark.long
-@pytest.mark.like_aurora
 def test_a_clone_without_the_runtime(running):
     cluster, (port,) = running.cluster, free_ports(1)
     clone, delete = example("make compose-clone")
@@ -42,7 +40,6 @@ def test_a_clone_without_the_runtime(running):
 
 
 @pytest.mark.long
-@pytest.mark.like_aurora
 def test_serverless_instances(running):
     cluster = running.cluster
     run_commands(cluster, example("BOREAL_CAPACITY=0.5:16"))
@@ -51,7 +48,6 @@ def test_serverless_instances(running):
 
 
 @pytest.mark.long
-@pytest.mark.like_aurora
 @pytest.mark.expects("restart", "failover")
 def test_zero_etl(running):
     assert "lab_background" in run_commands(running.cluster, example("boreal integration create"))
@@ -59,7 +55,6 @@ def test_zero_etl(running):
 
 
 @pytest.mark.long
-@pytest.mark.like_aurora
 def test_break_it(running):
     run_commands(running.cluster, example("docker kill sn-3 sn-4"))
     running.progress()
@@ -67,7 +62,6 @@ def test_break_it(running):
 
 
 @pytest.mark.long
-@pytest.mark.like_aurora
 def test_a_clone_gets_a_serverless_reader(cluster):
     _up, *commands, drop = example("--db-instance-identifier dev-reader")
     run_commands(cluster, commands)
@@ -77,7 +71,6 @@ def test_a_clone_gets_a_serverless_reader(cluster):
 
 
 @pytest.mark.long
-@pytest.mark.like_aurora
 def test_backups(cluster):
     *commands, restore = example("boreal backups retention")
     cluster.query("create table restored as select 1 as n")

@@ -20,7 +20,6 @@ VARYING = r"\b0/[0-9A-F]+|tx: +\d+|COMMIT .*"
 
 @pytest.mark.long
 @pytest.mark.expects("restart", "failover")
-@pytest.mark.like_aurora
 def test_a_commit_a_page_read_and_a_failover_happen_as_the_page_says():
     with local_cluster() as cluster:
         programs = (Path(sys.executable).parent, cluster.engine.home / "bin")

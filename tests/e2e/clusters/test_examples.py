@@ -17,7 +17,7 @@ from tests.support.examples import copied
 from tests.support.opentofu import opentofu
 from tests.support.services import needs
 
-pytestmark = [pytest.mark.long, pytest.mark.like_aurora, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
 
 def output_of(example, *command, **variables):

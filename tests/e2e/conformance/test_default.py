@@ -84,7 +84,7 @@ def test_the_opt_out_is_a_setting_that_changes_nothing_else(own_fleet):
     until(lambda: not is_refused(own_fleet), "the opt-out")
     logged = "".join(own_fleet.boreal("logs", name) for name in ("db-1", "db-2"))
     assert "Aurora would refuse this (replication-role)" in logged
-    assert [name for name, _ in set(own_fleet.query(shown)) - set(before)] == ["rds.extensions"]
+    assert own_fleet.query(shown) == before
     assert json.loads(own_fleet.boreal("status", "--json"))["like_aurora"] is False
 
     own_fleet.boreal("clone", "copy")

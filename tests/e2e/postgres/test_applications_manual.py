@@ -23,7 +23,6 @@ READERS = 1
 
 @pytest.mark.long
 @pytest.mark.expects("restart", "failover")
-@pytest.mark.like_aurora
 def test_a_file_from_s3_is_queried_through_a_proxy_across_a_failover(cluster):
     (port,), account = free_ports(1), Account(cluster.boreal("aws-env"))
     cluster.query("drop extension if exists aws_commons cascade")

@@ -27,7 +27,6 @@ from boreal.engines.postgres.settings import (
     render,
 )
 from boreal.errors import CorruptData
-from boreal.model import like_aurora
 from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
 from boreal.system.files import make_public_directory
 from boreal.system.socket_paths import ShortPaths
@@ -66,10 +65,9 @@ def _preloaded(config: ComputeConfig, binaries: PostgresBinaries, asked: str) ->
     )
 
 
-def _extensions(binaries: PostgresBinaries, asked: Mapping[str, str]) -> list[str]:
-    """Return the build's extensions that a cluster with the `asked` settings can create."""
-    names = sorted(binaries.extensions)
-    return [name for name in names if name in OFFERED_EXTENSIONS or not like_aurora.is_on(asked)]
+def _extensions(binaries: PostgresBinaries) -> list[str]:
+    """Return the build's extensions that Aurora offers."""
+    return [name for name in sorted(binaries.extensions) if name in OFFERED_EXTENSIONS]
 
 
 def _fixed_defaults(
@@ -110,7 +108,7 @@ def settings_of(config: ComputeConfig, binaries: PostgresBinaries) -> dict[str, 
         **refusals.settings(asked),
         "cluster_name": config.identifier or config.name,
         # AWS's drivers recognize Aurora by the first entry.
-        "rds.extensions": ", ".join(("aurora_stat_utils", *_extensions(binaries, asked))),
+        "rds.extensions": ", ".join(("aurora_stat_utils", *_extensions(binaries))),
         **(PREWARM if prewarm.EXTENSION in binaries.extensions else {}),
         **(CRON_SETTINGS if "pg_cron" in asked.get(PRELOADED, "") else {}),
         **asked,
