@@ -21,7 +21,6 @@ from tests.support import npm
 from tests.support.services import require, unavailable
 from tests.support.waiting import TIMEOUT_S
 
-
 PROGRAMS = Path(__file__).with_name("drivers")
 DEBIAN_GO_PATH = Path("/usr/share/gocode")
 TLS_VERSION = {
