@@ -9,6 +9,7 @@ from urllib.parse import urlsplit
 
 from boreal.client.mysql_connection import MysqlConnection
 from boreal.engines.mysql.binaries import find_binaries
+from boreal.engines.mysql.tool_comment import TOOL_COMMENT
 from boreal.local.cluster import directory_of
 from tests.e2e.local import LocalCluster
 from tests.support import sql
@@ -60,9 +61,13 @@ class MysqlCluster(LocalCluster):
         """The MySQL that it runs: `engine.tool("mysqldump")`."""
         return find_binaries(self.config.fleet.engine_dir, self.config.fleet.mysql)
 
+    def query_hidden(self, statement, dsn=None, **options):
+        """`query` for the binlog and the GTIDs, which clients do not see by default."""
+        return self.query(f"{TOOL_COMMENT} {statement}", dsn, **options)
+
     def gtids(self, dsn=None, **options):
         """`gtid_executed`; without a `dsn`, the writer's."""
-        return self.query("select @@global.gtid_executed", dsn, **options)[0][0]
+        return self.query_hidden("select @@global.gtid_executed", dsn, **options)[0][0]
 
     def await_replay(self, *names):
         """Return once the named instances, or all readers, show what is committed by now."""
@@ -71,7 +76,7 @@ class MysqlCluster(LocalCluster):
         for name in names or self.reader_names():
             dsn = self.dsn_of(name)
             until(
-                lambda dsn=dsn: self.query(question, dsn, across_restarts=True) == [(1,)],
+                lambda dsn=dsn: self.query_hidden(question, dsn, across_restarts=True) == [(1,)],
                 f"{name} to apply the binlog",
             )
 

@@ -40,11 +40,11 @@ def order(cluster):
     """Insert a row; return the GTID set of that transaction."""
     before = cluster.gtids()
     cluster.run("insert into orders select count(*) + 1 from orders")
-    return cluster.query(f"select gtid_subtract(@@global.gtid_executed, '{before}')")[0][0]
+    return cluster.query_hidden(f"select gtid_subtract(@@global.gtid_executed, '{before}')")[0][0]
 
 
 def has(cluster, gtids):
-    return cluster.query(f"select gtid_subset('{gtids}', @@global.gtid_executed)") == [(1,)]
+    return cluster.query_hidden(f"select gtid_subset('{gtids}', @@global.gtid_executed)") == [(1,)]
 
 
 def backtrack(cluster, moment):

@@ -106,7 +106,7 @@ def fill(cluster, table, size_mib):
 
 
 def binlogs(cluster):
-    return [name for name, *_ in cluster.query("show binary logs")]
+    return [name for name, *_ in cluster.query_hidden("show binary logs")]
 
 
 def test_a_reader_refuses_writes_and_reports_its_progress(cluster):

@@ -57,7 +57,7 @@ def test_only_the_changed_page_and_binlog_block_differ(cluster):
     cluster.run("create table cold (id int primary key)")
     sound(cluster)  # InnoDB writes the table's pages now, and never again
     (data,) = {file.parent for file in (cluster.directory / cluster.writer_name()).rglob("ibdata1")}
-    binlog = cluster.query("show binary log status")[0][0]
+    binlog = cluster.query_hidden("show binary log status")[0][0]
     changes = ((data / "boreal/cold.ibd", 4 * PAGE_BYTES + 9000), (data / binlog, PAGE_BYTES + 5))
     for change in changes:
         flip(*change)

@@ -101,7 +101,7 @@ def test_two_regions_that_promote_at_once_share_no_new_gtid(make_region):
         each.revive_region()
         each.fail_over_here()
         each.run(f"insert into regions values ('{each.region}')")
-        added += each.query(f"select gtid_subtract(@@gtid_executed, '{common}')")
+        added += each.query_hidden(f"select gtid_subtract(@@gtid_executed, '{common}')")
     assert len(set(added)) == 2
     others[0].revive_region()
     until(lambda: len({each.global_state().record.primary for each in others}) == 1, "one primary")
