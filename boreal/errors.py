@@ -42,6 +42,7 @@
     │   ├── ProcessFailed          a process we started ended or never became ready
     │   │   └── RestartNeeded      a server must start again with other settings
     │   ├── EngineError            PostgreSQL refused a command; `sqlstate` says why
+    │   ├── OtherRelease           the peer runs another release of Boreal
     │   └── Internal               a bug: an invariant does not hold
     └── UnknownOutcome           no answer came: it may or may not have happened
 
@@ -327,8 +328,8 @@ class EngineError(Failed):
         """
 
 
-class UnknownCall(Failed):
-    """The peer is of a version that does not have the call. An update brings it."""
+class OtherRelease(Failed):
+    """The peer runs another release of Boreal, so it did not take the call."""
 
     status = "UNIMPLEMENTED"
 

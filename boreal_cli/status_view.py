@@ -32,6 +32,7 @@ _QUICK_MS, _SLOW_MS = 50.0, 1000.0
 def to_lines(report: Json, width: int) -> list[Line]:
     """Format the whole status report, for terminals of 80 columns and more."""
     legend = (*_LEGEND, _ACU_LEGEND) if _has_serverless(report) else _LEGEND
+    version = line(Cell(f"Boreal {report['version']}", "dim"))
     parts = (
         [
             *services(report, width),
@@ -39,7 +40,7 @@ def to_lines(report: Json, width: int) -> list[Line]:
             *backup(report, width),
             *_global(report, width),
         ],
-        [*instances(report, width), *engines(report, width), *_version(report, width)],
+        [*instances(report, width), *engines(report, width), version],
         [*storage(report, width), *_other_storage(report, width), *_full_disks(report, width)],
         [line(Cell(text, "dim")) for text in legend],
     )
@@ -268,14 +269,6 @@ def engines(report: Json, width: int) -> list[Line]:
     if report["maintenance"] and (text := notice(report["maintenance"])):
         messages.append((text, "yellow"))
     return wrapped(messages, width)
-
-
-def _version(report: Json, width: int) -> list[Line]:
-    own, running = report["version"], report["control"]["version"] or "an earlier release"
-    if running == own or not report["control"]["answers"]:
-        return wrapped([(f"Boreal {own}", "dim")], width)
-    text = f"this command is Boreal {own}, and the control plane runs {running}"
-    return wrapped([(text, "yellow")], width)
 
 
 def storage(report: Json, width: int) -> list[Line]:

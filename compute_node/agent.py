@@ -203,7 +203,6 @@ class Agent:
             known=order_to_wire(known) if known else None,
             cluster=self._config.cluster,
             engine=self.engine.name,
-            follows_membership=True,
             builds=self._builds.available,
         )
 

@@ -106,13 +106,13 @@ class ClusterIdentity:
     """Which cluster an instance serves: ClusterIdentity of control.proto."""
 
     id: str = ""
-    """The cluster's id; empty if the control plane is of a release that does not send it."""
+    """The cluster's id; empty before the first order."""
     inherited: bool = False
     """Whether the database came from a parent cluster, for catalogs too old to record their
     cluster.
     """
     fleet: str = ""
-    """The fleet's id; empty if the control plane is of a release that does not send it."""
+    """The fleet's id; empty before the first order."""
     foreign: bool = False
     """Whether the database came from outside this fleet, for catalogs that record no fleet."""
     blue_green: str = ""

@@ -114,13 +114,6 @@ class ClusterInstances:
             self._forget(name)
         return True
 
-    def outdated(self) -> list[str]:
-        """The live instances of an earlier release, which cannot follow a change of their storage
-        nodes.
-        """
-        outdated = (name for name, last in self._reports.items() if not last.follows_membership)
-        return [name for name in outdated if self.is_alive(InstanceName(name))]
-
     def unaware_of(self, membership_epoch: int) -> list[InstanceName]:
         """The instances that may use the volume under an older membership epoch."""
         return [

@@ -12,7 +12,6 @@ from grpc import aio
 from boreal.client.blue_green import replicating_id
 from boreal.client.upgrades import is_major
 from boreal.engines import POSTGRES, lookup
-from boreal.engines.versions import chosen_major
 from boreal.errors import BadUsage
 from boreal.model.endpoint_addresses import endpoint_addresses
 from boreal.model.host_names import HostNames
@@ -20,7 +19,7 @@ from boreal.model.identifiers import aurora_version_of, identifier_of, with_iden
 from boreal.model.password_salt import salt_of
 from boreal.names import FIRST
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
-from boreal.rpc.generated.catalog_pb2 import ClusterSpec, DeleteEntryRequest, Origin
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.region_port_pb2 import Envelope
 from boreal.rpc.local_calls import serve_locally
 from control_plane.catalog.capacity import is_serverless
@@ -100,38 +99,6 @@ class ControlService(control_pb2_grpc.ControlServicer):
     async def RegionMessage(self, request: Envelope, context: _Context) -> Envelope:
         """Take a call of a linked region's control plane."""
         return await self._regions.take_message(request)
-
-    async def CreateCluster(
-        self, request: control_pb2.CreateClusterRequest, context: _Context
-    ) -> control_pb2.CreateClusterResponse:
-        """Create a cluster without instances, or a snapshot, through Catalog.Create."""
-        spec = ClusterSpec(
-            name=request.name, snapshot=request.snapshot, owner=request.owner, engine=request.engine
-        )
-        if not request.empty:
-            origin = Origin(source=request.source, lsn=request.lsn, unix_us=request.unix_us)
-            spec.origin.CopyFrom(origin)
-        elif request.source or request.lsn or request.unix_us or request.snapshot:
-            raise BadUsage("an empty cluster begins as no other one")
-        else:
-            spec.major = chosen_major(spec.engine, None)
-        state = (await self._catalog_service.Create(spec)).state
-        return control_pb2.CreateClusterResponse(volume_id=state.volume_id, lsn=state.origin_lsn)
-
-    async def DropCluster(
-        self, request: control_pb2.DropClusterRequest, context: _Context
-    ) -> control_pb2.DropClusterResponse:
-        """Delete a cluster whose instances are stopped, and wait until it is gone."""
-        entry = self._catalog.get(request.name)
-        if entry.spec.name != FIRST:
-            await entry.service.instances.check_stopped(
-                entry.service.state.current.instances.keys()
-            )
-        await self._catalog_service.Delete(
-            DeleteEntryRequest(name=request.name, uid=entry.spec.uid)
-        )
-        await self._catalog_service.await_dropped(entry)
-        return control_pb2.DropClusterResponse()
 
     async def ListClusters(
         self, request: control_pb2.ListClustersRequest, context: _Context

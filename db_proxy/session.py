@@ -17,7 +17,6 @@ from db_proxy.errors import CANCELLED, CONNECTION_LOST, IDLE_TIMEOUT, Rejection,
 MAX_STATEMENT_BYTES: Final = 16 * 1024
 """The longest statement that is scanned. A longer one pins its session, as on AWS."""
 TOO_LONG: Final = "The statement is longer than 16 KB"
-UNREPORTED: Final = "The instance does not report the state of sessions; restart or upgrade it"
 _PREPARE_S: Final = 30.0
 _CANCEL_S: Final = 10.0
 _LOGGED_BYTES: Final = 1000

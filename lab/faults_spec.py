@@ -67,13 +67,6 @@ class FaultKind(StrEnum):
     REGION_FAILOVER = "region-failover"
 
 
-_FAULT_WORDS: Mapping[str, FaultKind] = {
-    **{kind.value: kind for kind in FaultKind},
-    "kill-postgres": FaultKind.KILL_SERVER,
-    "freeze-postgres": FaultKind.FREEZE_SERVER,
-}
-"""The fault kind for each word of an experiment file, including two aliases of earlier releases."""
-
 INSTANCE_FAULTS = frozenset(
     {
         FaultKind.KILL_AGENT,
@@ -132,7 +125,7 @@ _PARAMETERS = {
     "by": frozenset({FaultKind.SLOW_NETWORK}),
     "percent": frozenset({FaultKind.LOSSY_NETWORK}),
 }
-_ACTION_FIELDS = ("for", "in", "while", *_PARAMETERS, *_FAULT_WORDS)
+_ACTION_FIELDS = ("for", "in", "while", *_PARAMETERS, *(kind.value for kind in FaultKind))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -242,10 +235,10 @@ def _trigger(value: Value, duration_s: float, scope: Scope) -> Trigger:
 
 
 def _action(value: Value, fields: Mapping[str, Value], scope: Scope) -> Action:
-    words = [word for word in _FAULT_WORDS if word in fields]
+    words = [kind.value for kind in FaultKind if kind.value in fields]
     if len(words) != 1:
         value.refuse(f"name exactly one of {', '.join(FaultKind)} here, such as `kill: writer`")
-    kind, named = _FAULT_WORDS[words[0]], fields[words[0]]
+    kind, named = FaultKind(words[0]), fields[words[0]]
     if kind in _NOT_UNDONE and "for" in fields:
         fields["for"].refuse(f"a {kind} is not undone; leave out `for`")
     default_s = 0.0 if kind in _WITHOUT_PAUSE else _DEFAULT_FAULT_S

@@ -32,10 +32,6 @@ _ONE_ADDRESS_IN_STACK: Final = (
     "is served at one address, and a custom endpoint needs another. Start the Compose stack with "
     "BOREAL_ADDRESSES=all, on a machine that has those addresses: see docs/compose-stack.md."
 )
-_OUTDATED: Final = (
-    "has the endpoints of an earlier release. Run `make compose-down` and start it again, or on "
-    "Kubernetes apply the current manifests."
-)
 
 
 async def create(context: RdsContext, parameters: Parameters) -> Result:
@@ -100,7 +96,7 @@ def _require_free_address(context: RdsContext, inventory: Inventory, cluster: Cl
             why = _ONE_ADDRESS_IN_STACK
         else:
             require_runtime(inventory)
-            why = _OUTDATED
+            why = "has no endpoints yet; try again when it is available."
         raise AwsError("InvalidDBClusterStateFault", f"{cluster.name} {why}")
     if len(cluster.endpoints) >= most:
         raise AwsError(

@@ -163,31 +163,6 @@ class ControlClient:
                 await self._control.ListEvents(request, timeout=stretched_s(_DEADLINE_S))
             ).events
 
-    async def create_cluster(
-        self,
-        name: str,
-        source: str,
-        moment: RecoveryTarget,
-        *,
-        snapshot: bool = False,
-        owner: str = "",
-    ) -> control_pb2.CreateClusterResponse:
-        """Create a clone or a snapshot of the cluster `source` as of `moment`, without
-        instances.
-        """
-        request = control_pb2.CreateClusterRequest(
-            name=name,
-            source=source,
-            lsn=moment.lsn or 0,
-            unix_us=moment.unix_us,
-            snapshot=snapshot,
-            owner=owner,
-        )
-        with calling(CONTROL, "CreateCluster"):
-            return await self._control.CreateCluster(
-                request, timeout=stretched_s(_BACKTRACK_DEADLINE_S)
-            )
-
     async def clusters(self) -> Sequence[control_pb2.ClusterSummary]:
         """Every cluster that the storage nodes serve."""
         request = control_pb2.ListClustersRequest()

@@ -10,12 +10,11 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
 from boreal.engines import MYSQL, POSTGRES
-from boreal.errors import Failed
 
 _NAMES: Final = ("Boreal_client_commits", "Boreal_client_refusals")
 _QUERIES: Final = {
-    POSTGRES: f"""values ('{_NAMES[0]}', current_setting('boreal.client_commits', true)),
-        ('{_NAMES[1]}', current_setting('boreal.client_refusals', true))""",
+    POSTGRES: f"""values ('{_NAMES[0]}', current_setting('boreal.client_commits')),
+        ('{_NAMES[1]}', current_setting('boreal.client_refusals'))""",
     MYSQL: f"show global status where variable_name in {_NAMES}",
 }
 
@@ -26,13 +25,8 @@ def read_write_counters(
     """Read one server's counts of commits that wrote, and of statements that it refused as
     read-only.
 
-    `rows_of` runs a query on that server. Raises Failed if the server does not have the counters.
+    `rows_of` runs a query on that server.
     """
-    values = {name: value for name, value in rows_of(_QUERIES[engine]) if value}
-    if values.keys() != set(_NAMES):
-        raise Failed(
-            "the instance does not count its clients' writes, because an earlier release of "
-            "Boreal started it; restart the instance"
-        )
+    values = {row[0]: row[1] for row in rows_of(_QUERIES[engine])}
     commits, refusals = (int(values[name]) for name in _NAMES)
     return commits, refusals

@@ -15,7 +15,6 @@ from contextlib import suppress
 from pathlib import Path
 
 from boreal.errors import BadUsage
-from boreal.local import running_release
 from boreal.local.cluster import ClusterConfig, editing, where_option
 from boreal.local.fleet import KEY_FINGERPRINT, MASTER_KEY, FleetConfig
 from boreal.security.encryption import KEY_BYTES, Keys, write_history
@@ -115,8 +114,6 @@ def with_key_file(config: ClusterConfig, file: Path) -> ClusterConfig:
     _sync_key_file(file)
     if file.absolute() == config.fleet.master_key_file:
         return config
-    if not config.fleet.encrypted:
-        running_release.check(config.fleet.directory)
     return config.with_fleet(
         master_key=str(file.absolute()), encrypt_on_request=not config.fleet.encrypted
     )

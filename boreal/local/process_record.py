@@ -10,10 +10,8 @@ from dataclasses import asdict, dataclass
 from enum import Enum
 from pathlib import Path
 
-FORMAT = 4
-"""The format number of a process record. Every release raises it, so that it tells which release
-started the process.
-"""
+from boreal import __version__
+
 _ENDED = frozenset("ZX")
 
 
@@ -55,7 +53,8 @@ class Record:
     birth: str = ""
     command: tuple[str, ...]
     wanted: bool
-    format: int = FORMAT
+    release: str = __version__
+    """The version of Boreal that started the process; empty up to 1.2."""
 
     def to_json(self) -> str:
         """The record as the JSON text of its file."""
@@ -73,7 +72,7 @@ class Record:
                 birth=raw["birth"],
                 command=tuple(raw["command"]),
                 wanted=raw["wanted"],
-                format=int(raw.get("format", 0)),
+                release=raw.get("release", ""),
             )
         except ValueError, KeyError, TypeError:
             return None

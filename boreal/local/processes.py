@@ -28,6 +28,7 @@ from pathlib import Path
 
 import psutil
 
+from boreal import __version__
 from boreal.concurrency import locks
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.errors import BadUsage, ProcessFailed
@@ -340,9 +341,7 @@ class LocalProcesses:
         Both hold the lock until the record is complete.
         """
         record = str(process_record.record_path(self._directory, name))
-        rest = (
-            f'"command": {json.dumps(command)}, "wanted": true, "format": {process_record.FORMAT}'
-        )
+        rest = f'"command": {json.dumps(command)}, "wanted": true, "release": "{__version__}"'
         log = str(self.log_path(name))
         try:
             said = fork_server.start(

@@ -4,23 +4,28 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from boreal import __version__
 from boreal.errors import BadUsage
-from boreal.local import process_record
-from boreal.local.cluster import where_option
+from boreal.local import cluster, process_record
 
 
-def is_earlier(fleet: Path) -> bool:
-    """Whether a process of an earlier release runs in the fleet's directory."""
-    records = (process_record.read(fleet, each.stem) for each in (fleet / "run").glob("*.json"))
-    return any(each and each.format < process_record.FORMAT and each.lives for each in records)
+def is_other(fleet: Path) -> bool:
+    """Whether a process of another release runs in any cluster of the fleet."""
+    records = (
+        process_record.read(directory, each.stem)
+        for directory in (fleet, *cluster.others(fleet))
+        for each in (directory / "run").glob("*.json")
+    )
+    return any(each and each.release != __version__ and each.lives for each in records)
 
 
 def check(fleet: Path) -> None:
-    """Raise BadUsage if an earlier release runs the fleet. It could ignore a part of a request, or
-    fail to read the files that this release writes.
+    """Raise BadUsage if another release runs the fleet.
+
+    A call would be refused too. This is for commands that first change files or start a process.
     """
-    if is_earlier(fleet):
+    if is_other(fleet):
         raise BadUsage(
-            "an earlier release of Boreal started this fleet; "
-            f"`boreal up{where_option(fleet)}` restarts it with this one"
+            "another release of Boreal started this fleet; "
+            f"`boreal up{cluster.where_option(fleet)}` restarts it with this one"
         )

@@ -17,11 +17,6 @@ from boreal.operations.reporter import Reporter
 
 BASELINE = "baseline"
 """A key of `Job.notes`: the servers' state at the last comparison that left all tables equal."""
-_UNCONFIRMED = "unconfirmed"
-"""A key of `Job.notes` that an earlier release set while tables were not yet known to be equal.
-
-That release compared large tables after the cut-over.
-"""
 _WATCH_S = 0.1
 _PROGRESS_S = 5.0
 _CANCEL_S = 2.0
@@ -85,5 +80,3 @@ def report_still_equal(reporter: Reporter, tables: int) -> None:
 def report_earlier_cutover(job: Job) -> None:
     """Tell the user that an earlier `--finish` has cut over, so later writes are missing."""
     job.reporter.notice("an earlier --finish has cut over; later writes are not here")
-    if job.notes.get(_UNCONFIRMED):
-        job.reporter.notice("WARNING: it found tables that differ, or did NOT compare all of them")

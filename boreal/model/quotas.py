@@ -25,8 +25,7 @@ def usage(specs: Iterable[ClusterSpec]) -> dict[str, Usage]:
     counts before it is taken.
     """
     entries = {spec.name: spec for spec in specs}
-    first = entries.get(FIRST, ClusterSpec())
-    chosen = first.fleet.quotas if first.fleet.HasField("quotas") else first.quotas
+    chosen = entries.get(FIRST, ClusterSpec()).fleet.quotas
     clusters = sum(not spec.snapshot for spec in entries.values())
     coming = {spec.final_snapshot.name for spec in entries.values()} - {"", *entries}
     return {

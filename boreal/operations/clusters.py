@@ -55,7 +55,7 @@ def create(
 
 
 def check_running(place: Place) -> None:
-    """Raise BadUsage if `place` is a local fleet that is down, or runs an earlier release."""
+    """Raise BadUsage if `place` is a local fleet that is down, or runs another release."""
     if isinstance(place, ClusterConfig):
         if not control_plane_runs(place):
             raise BadUsage(place.down_message)

@@ -78,8 +78,8 @@ def bring_up(options: UpOptions, reporter: Reporter | None = None) -> ClusterCon
     check_kernel()
     Account.unprivileged()
     reporter = reporter or Silent()
-    if running_release.is_earlier(options.data_dir):
-        reporter.notice("an earlier release of Boreal started this fleet; restarting all of it")
+    if running_release.is_other(options.data_dir):
+        reporter.notice("another release of Boreal started this fleet; restarting all of it")
         take_down(options.data_dir, reporter)
     processes = LocalProcesses(options.data_dir, reporter.notice)
     release_reserves(options.data_dir)
@@ -316,6 +316,7 @@ def restart(
     """
     if cold and not is_instance(name):
         raise BadUsage(f"--cold is for instances, and {name} is not one; leave out --cold")
+    running_release.check(config.fleet.directory)
     reporter = reporter or Silent()
     began = time.monotonic()
     processes = LocalProcesses(config.data_dir, reporter.notice)

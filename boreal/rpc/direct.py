@@ -26,9 +26,6 @@ from typing import Final
 SOCKET_SUFFIX: Final = "/direct-1"
 """The suffix that distinguishes the direct protocol's Unix socket from that of GetPages
 (`boreal.rpc.framed_streams`).
-
-A changed message needs a new number. A new kind of request does not: an older node hangs up, which
-only costs time.
 """
 PROTOCOL: Final = "boreal-direct-1"
 """The direct protocol's name in TLS (ALPN, RFC 7301)."""

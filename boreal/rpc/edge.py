@@ -2,6 +2,11 @@
 
 A handler of a `make_server` server raises a BorealError, and the stub call raises the same class
 inside `calling(...)`. No other module looks at a gRPC status.
+
+Only processes of one release call each other. A channel names its release in the user agent, and a
+server refuses any other, except for health checks. Servers up to release 1.2 do not check, but
+they know no call of the protobuf package `boreal.v2`. The framed streams need no check of their
+own, because a process learns their addresses and its epoch by gRPC.
 """
 
 from __future__ import annotations
@@ -17,12 +22,12 @@ from typing import TYPE_CHECKING, Any
 import grpc
 from grpc import aio
 
-from boreal import errors
+from boreal import __version__, errors
 from boreal.errors import (
     BadUsage,
     BorealError,
     Internal,
-    UnknownCall,
+    OtherRelease,
     UnknownOutcome,
     Unreachable,
 )
@@ -71,6 +76,8 @@ else.
 
 _log = logs.Log()
 _ERROR_KEY = "boreal-error-bin"
+_USER_AGENT = f"boreal/{__version__}"
+_HEALTH_CALLS = "/grpc.health.v1."
 _NEVER_CONNECTED = re.compile("failed to connect|errors resolving|DNS resolution failed")
 """Matches gRPC's error texts for a request that was never sent. gRPC has no status code for
 that.
@@ -79,10 +86,11 @@ _HANDLERS_END_S = 2.0
 _STATE_POLL_S = 0.05
 _MAX_TEXT = 4000
 _MAX_STATUS_TEXT = 200
-_OPTIONS = [
+_OPTIONS: list[tuple[str, int | str]] = [
     ("grpc.max_send_message_length", MAX_MESSAGE_BYTES),
     ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
     ("grpc.so_reuseport", 0),
+    ("grpc.primary_user_agent", _USER_AGENT),
     NO_GRPC_PROXY,
     # A peer that was killed and restarted must be found again within a moment, not in two minutes.
     ("grpc.initial_reconnect_backoff_ms", 100),
@@ -110,6 +118,15 @@ def error_from_wire(wire: common_pb2.Error) -> BorealError:
     return kind(wire.message, **dict(wire.details))
 
 
+def _other_release(peer: str) -> OtherRelease:
+    """The error for a `peer` that does not run this release."""
+    return OtherRelease(
+        f"{peer} runs another release of Boreal than {__version__}. Use one release for commands "
+        "and fleets: `boreal up`, `make compose-up` or deploy/k8s/install.sh restarts all of a "
+        "fleet with its own"
+    )
+
+
 def _from_rpc_error(error: aio.AioRpcError, peer: str, what: str) -> BorealError:
     trailing: Any = error.trailing_metadata() or ()
     # dict() takes the Metadata of an older grpcio for a mapping, and then fails.
@@ -125,7 +142,7 @@ def _from_rpc_error(error: aio.AioRpcError, peer: str, what: str) -> BorealError
     if error.code() in {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED}:
         return UnknownOutcome(f"the connection to {peer} broke during {what}: {detail}")
     if error.code() is grpc.StatusCode.UNIMPLEMENTED:
-        return UnknownCall(f"{peer} does not know {what}: it runs another version; update it")
+        return _other_release(peer)
     return Internal(f"{peer} failed in {what}: {error.code().name}: {detail}")
 
 
@@ -173,6 +190,28 @@ if TYPE_CHECKING:
     Interceptor = aio.ServerInterceptor[Any, Any]
 else:
     Interceptor = aio.ServerInterceptor  # generic in its type stubs only
+
+
+class _ReleaseCheck(Interceptor):
+    """Refuses the calls of another release, except for health checks."""
+
+    async def intercept_service(
+        self,
+        continuation: Callable[
+            [grpc.HandlerCallDetails], Awaitable[grpc.RpcMethodHandler[Any, Any]]
+        ],
+        handler_call_details: grpc.HandlerCallDetails,
+    ) -> grpc.RpcMethodHandler[Any, Any]:
+        metadata = handler_call_details.invocation_metadata
+        agent = next((str(value) for key, value in metadata if key == "user-agent"), "")
+        if _USER_AGENT in agent.split() or handler_call_details.method.startswith(_HEALTH_CALLS):
+            return await continuation(handler_call_details)
+
+        async def refuse(_requests: Any, context: aio.ServicerContext[Any, Any]) -> None:
+            await abort(context, _other_release("the caller"))
+
+        # It fits every kind of call, because it reads no request and sends no response.
+        return grpc.stream_unary_rpc_method_handler(refuse)
 
 
 class _ErrorInterceptor(Interceptor):
@@ -273,7 +312,7 @@ def make_server(
     `guard` sees each call first.
     """
     keep_freed()
-    interceptors = [_ErrorInterceptor()] if guard is None else [guard, _ErrorInterceptor()]
+    interceptors = [*([guard] if guard else []), _ReleaseCheck(), _ErrorInterceptor()]
     return aio.server(interceptors=interceptors, options=connection_options(keepalive, bulk=bulk))
 
 

@@ -21,6 +21,7 @@ from functools import partial
 from ipaddress import ip_address
 from typing import Any, Final, NamedTuple, cast
 
+from boreal import __version__
 from boreal.rpc import openssl
 from boreal.rpc.edge import own_identity
 from boreal.rpc.identity import PEER_NAME, Identity
@@ -245,7 +246,8 @@ def _is_own_user(connection: socket.socket) -> bool:
 def _unix_name(host: str, port: int) -> str | None:
     """The abstract name of the Unix socket for HOST:PORT; None unless that is on loopback.
 
-    It includes the certificate authority, so that a reused port never leads to another cluster.
+    It includes the certificate authority, so that a reused port never leads to another cluster,
+    and the release, so that a heartbeat of another one goes by gRPC and is refused there.
     Like loopback, abstract names are private to a network namespace.
     """
     try:
@@ -255,7 +257,7 @@ def _unix_name(host: str, port: int) -> str | None:
         return None
     identity = own_identity()
     cluster = "-" if identity is None else identity.cluster
-    return f"\0boreal/{cluster}/{host}:{port}"
+    return f"\0boreal/{__version__}/{cluster}/{host}:{port}"
 
 
 def _bound(name: str) -> socket.socket:

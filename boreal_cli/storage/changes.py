@@ -12,7 +12,7 @@ from typing import Final
 
 from boreal.client.control import Place, RemoteCluster, connect, of_control_plane
 from boreal.errors import BadUsage, NotNow
-from boreal.local import cluster, running_release, storage
+from boreal.local import cluster, storage
 from boreal.local.cluster import ClusterConfig
 from boreal.local.fleet import StorageEntry
 from boreal.local.processes import LocalProcesses
@@ -43,7 +43,6 @@ async def add(place: Place, zone: str, reporter: Reporter, *, replaces: str = ""
     if isinstance(place, RemoteCluster):
         raise BadUsage(f"{_START_ELSEWHERE}. See docs/storage.md")
     began = time.monotonic()
-    running_release.check(place.fleet.directory)
     async with connect(place) as remote:
         taken = [node.name for node in (await listing.fetch(remote, place)).nodes]
     entry = await asyncio.to_thread(

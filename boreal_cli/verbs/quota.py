@@ -49,7 +49,7 @@ def quota(data_dir: Path, clusters: int | None, snapshots: int | None, as_json: 
     async def run() -> dict[str, quotas.Usage]:
         async with connect(place) as control:
             if clusters or snapshots:
-                change = control.catalog.update(FIRST, lambda spec: spec.quotas.MergeFrom(chosen))
+                change = control.catalog.update(FIRST, lambda x: x.fleet.quotas.MergeFrom(chosen))
                 await of_control_plane(change, place)
             listing = await of_control_plane(control.catalog.listing(), place)
         return quotas.usage(entry.spec for entry in listing.entries)

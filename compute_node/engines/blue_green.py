@@ -162,8 +162,8 @@ class Deployment(ComparedEngine):
         async with self._changing:
             if not self._comparison or self._comparison.switchover != contents.switchover:
                 raise Failed(
-                    "the tables were not compared: green's writer has restarted, or blue's runs an "
-                    "earlier release of Boreal and needs a restart. Repeat the switchover"
+                    "the tables were not compared: green's writer has restarted. Repeat the "
+                    "switchover"
                 )
             await self._catch_up(contents)
             await self._comparison.check_changed(contents.tables)

@@ -112,7 +112,6 @@ class Replicator:
             authority=b"" if identity is None else identity.authority,
             has_master_key=bool(context.config.keys),
             membership_epochs=context.membership_epochs,
-            follows_membership=True,
             known_version=self._version,
             wait_ms=_WAIT_MS,
         )

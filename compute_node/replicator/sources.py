@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from boreal.errors import BadUsage, NotNow
+from boreal.errors import Internal, NotNow
 from compute_node.replicator import physical_import, restore
 from compute_node.replicator.cross_region import seed
 from compute_node.replicator.replica_job import ReplicaJob
@@ -22,6 +22,4 @@ async def fill(job: ReplicaJob) -> None:
     elif job.task.spec.origin.physical_import:
         await physical_import.fill(job)
     else:
-        raise BadUsage(
-            f"this replicator does not know the origin of {job.task.spec.name}; update it"
-        )
+        raise Internal(f"{job.task.spec.name} has no origin to be filled from")

@@ -17,10 +17,8 @@ from grpc import aio
 from boreal.engines.interface import Engine
 from boreal.errors import (
     CorruptData,
-    UnknownCall,
     UnknownOutcome,
     Unreachable,
-    VolumeMismatch,
 )
 from boreal.quorum import Lineage, SegmentState
 from boreal.rpc.edge import (
@@ -105,7 +103,6 @@ class IndexState:
     indexed: Lsn
     scl: Lsn
     failure: str
-    takes_compressed_pages: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -186,12 +183,6 @@ class StorageClient:
         )
         with self._calling("CreateVolume"):
             made = await self._log.CreateVolume(request, timeout=self._deadlines.call_s)
-        if encrypted and not made.encrypted:  # an older release ignores the field
-            raise VolumeMismatch(
-                f"{self.name} cannot encrypt single volumes: upgrade and restart it"
-            )
-        if lineage and lineage != lineage_from_wire(made.lineage):  # likewise
-            raise VolumeMismatch(f"{self.name} cannot hold replica volumes: upgrade and restart it")
         return _position(made)
 
     async def position(self, on: VolumeEpoch, *, within_s: float) -> SegmentPosition:
@@ -330,14 +321,13 @@ class StorageClient:
             indexed=Lsn(state.indexed_lsn),
             scl=Lsn(state.log_scl),
             failure=state.failure,
-            takes_compressed_pages=state.takes_compressed_pages,
         )
 
     def begin_import(self) -> ImportCall:
         """Open an ImportPages call, for a `PageImport`."""
         method: aio.StreamUnaryMultiCallable[bytes, storage_pb2.ImportPagesResponse]
         method = self._pages_channel.stream_unary(
-            "/boreal.StoragePages/ImportPages",
+            "/boreal.v2.StoragePages/ImportPages",
             request_serializer=None,
             response_deserializer=storage_pb2.ImportPagesResponse.FromString,
         )
@@ -416,17 +406,10 @@ class StorageClient:
             await self._bundles.PutSlots(request, timeout=self._deadlines.call_s)
 
     async def get_slots(self, on: VolumeEpoch) -> tuple[tuple[Epoch, int], bytes]:
-        """The stored replication slots, with their (epoch, revision).
-
-        A node of a release without slots counts as having none, so that it cannot block a promotion
-        during a rolling upgrade.
-        """
+        """The stored replication slots, with their (epoch, revision)."""
         request = storage_pb2.GetSlotsRequest(volume=volume_ref(*on))
-        try:
-            with self._calling("GetSlots"):
-                found = await self._bundles.GetSlots(request, timeout=self._deadlines.call_s)
-        except UnknownCall:
-            return (Epoch(0), 0), b""
+        with self._calling("GetSlots"):
+            found = await self._bundles.GetSlots(request, timeout=self._deadlines.call_s)
         return (Epoch(found.epoch), found.revision), found.content
 
     async def get_content(self, on: VolumeEpoch, sha256: bytes, *, within_s: float) -> bytes:

@@ -66,10 +66,7 @@ class PageImport:
     out.
     """
 
-    def __init__(
-        self, calls: Mapping[NodeName, ImportCall], needed: int, *, compress: bool
-    ) -> None:
-        self._compress = compress
+    def __init__(self, calls: Mapping[NodeName, ImportCall], needed: int) -> None:
         self._calls = dict(calls)
         self._needed = needed
         self._reasons: dict[NodeName, BorealError] = {}
@@ -85,9 +82,7 @@ class PageImport:
         """
         sent = 0
         try:
-            async for message, pages in _messages(
-                ref, lsn, runs, page_bytes, compress=self._compress
-            ):
+            async for message, pages in _messages(ref, lsn, runs, page_bytes):
                 sent += pages
                 await asyncio.gather(*(self._send(node, message) for node in self._calls))
                 self._check()
@@ -96,7 +91,7 @@ class PageImport:
             for call in self._calls.values():
                 call.cancel()
         for node, pages in list(self._taken.items()):
-            # An older node reads only one run per message. Gaps between runs count as pages.
+            # A node may take more: gaps between runs count as pages.
             if pages < sent:
                 del self._taken[node]
                 self._reasons[node] = Internal(f"{node} took {pages} of {sent} pages")
@@ -140,7 +135,7 @@ class PageImport:
 
 
 async def _messages(
-    ref: common_pb2.VolumeRef, lsn: Lsn, runs: Runs, page_bytes: int, *, compress: bool
+    ref: common_pb2.VolumeRef, lsn: Lsn, runs: Runs, page_bytes: int
 ) -> AsyncIterator[tuple[bytes, int]]:
     """Pack runs into messages of up to MAX_IMPORT_BYTES; most new relations are far smaller.
 
@@ -151,7 +146,7 @@ async def _messages(
         for start in range(0, max(len(run.pages), 1), MAX_IMPORT_BYTES):
             pages = run.pages[start : start + MAX_IMPORT_BYTES]
             added = len(pages) // page_bytes
-            contents = _compressed(pages, page_bytes) if compress else [pages]
+            contents = _compressed(pages, page_bytes)
             added_bytes = sum(map(len, contents))
             if (
                 size + added_bytes > MAX_IMPORT_BYTES
@@ -163,10 +158,7 @@ async def _messages(
             part = message.more.add() if message.HasField("fork") else message
             part.fork.CopyFrom(fork_to_wire(run.relation))
             part.first_block = run.first + start // page_bytes
-            if compress:
-                part.compressed_pages.extend(contents)
-            else:
-                part.pages = pages
+            part.compressed_pages.extend(contents)
             part.left_out = run.left_out
             size, count = size + added_bytes, count + added
     message.last = True

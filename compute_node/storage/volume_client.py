@@ -382,17 +382,15 @@ class VolumeClient:
         """Import a new volume's pages as of `lsn`; return how many each node took.
 
         Waits for all page nodes, because a node without the base pages can never serve a page.
-        The pages are compressed here, once, if all of them say that they can take that.
+        The pages are compressed here, once for all nodes.
         """
-        states = await self.index_states(within_s=self._limits.changes.call_s)
         calls = {
             name: client.begin_import()
             for name, client in self.with_pages.items()
             if name not in self._absent_at_creation
         }
         needed = len(calls) if every_node else min(self.rule.write, len(calls))
-        compress = all(name in states and states[name].takes_compressed_pages for name in calls)
-        return await PageImport(calls, needed, compress=compress).run(
+        return await PageImport(calls, needed).run(
             volume_ref(*self._on), lsn, runs, self.engine.pages.page_bytes
         )
 

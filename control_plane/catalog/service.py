@@ -186,10 +186,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             raise NotNow(f"a command needs the instances of {entry.spec.name}")
         routed = sorted(x for x in entry.service.serving() if x not in entry.service.withheld)
         if routed and self._runtime.has_several_endpoints:
-            raise NotNow(
-                f"connections still reach {', '.join(routed)}: not prepared for a pause, or of an "
-                "earlier release"
-            )
+            raise NotNow(f"connections still reach {', '.join(routed)}: not prepared for a pause")
 
     async def Delete(
         self, request: catalog_pb2.DeleteEntryRequest, context: _Context | None = None
@@ -291,10 +288,6 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             builds=self.builds.known,
             archive_url=self.catalog.first.state.current.archive_url,
         )
-
-    async def await_dropped(self, entry: Entry) -> None:
-        """Return once an entry that was marked for deletion is gone."""
-        await self._until(lambda: entry.dropped, _DELETE_S, "the cluster is still being deleted")
 
     def _describe(self, entry: Entry) -> CatalogEntry:
         return describe(entry, self.builds.known)

@@ -100,7 +100,10 @@ _STEPS: Final = (
     # Likewise: a former major version has its last build, and specs have `like_aurora`.
     "",
     # Likewise: events for lost storage nodes and write quorums, password salts, `no_like_aurora`.
-    "",
+    # The quotas are only in the FleetSpec.
+    """UPDATE spec SET json = json_set(
+        json_remove(json, '$.quotas'), '$.fleet.quotas', json(json_extract(json, '$.quotas'))
+    ) WHERE json_type(json, '$.quotas') = 'object';""",
     # Like Aurora is a setting. `Catalog` migrates the settings of a spec without `aurora_defaults`.
     """UPDATE spec SET json = json_set(json_remove(json, '$.like_aurora'), '$.aurora_defaults',
         json(iif(json_extract(json, '$.like_aurora'), 'true', 'false')));

@@ -101,8 +101,6 @@ def unsafe_reason(view: GroupView, fleet: Fleet, leaving: NodeName) -> str:
     if group.joiner and group.joiner.name != leaving:
         return f"{group.joiner.name} is still joining"
     others = [fleet[name] for name in group.members if name != leaving]
-    if outdated := [*view.outdated, *(n.name for n in others if n.alive and n.outdated)]:
-        return f"an earlier release runs on {', '.join(outdated)}; upgrade it first"
     if stale := _stale_reason(view, fleet):
         return stale
     member = fleet[leaving]

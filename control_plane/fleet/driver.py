@@ -139,22 +139,18 @@ class FleetDriver:
         view = GroupView(
             group=group, volumes=tuple(family.complete), unfinished=tuple(family.unfinished)
         )
-        outdated, unaware = set[str](), set[str]()
+        unaware = set[str]()
         for entry in self._catalog.entries_of(group.id):
             name, service = entry.spec.name, entry.service
-            outdated.update(f"{each} of {name}" for each in service.instances.outdated())
             if group.step is Step.ANNOUNCED:
                 unaware.update(
                     f"{each} of {name}" for each in service.instances.unaware_of(group.epoch)
                 )
                 if self._replicators.lag_behind(entry.spec.uid, group.epoch):
                     unaware.add(f"the {REPLICATOR}")
-        if self._replicators.any_outdated():
-            outdated.add(f"the {REPLICATOR}")
         now = self._clock()
         return replace(
             view,
-            outdated=tuple(sorted(outdated)),
             unaware=tuple(sorted(unaware)),
             announced_s=now - self._announced_at.get(group.id, now),
         )

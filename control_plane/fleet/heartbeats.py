@@ -92,8 +92,7 @@ class StorageHeartbeats:
             self._changed.notify()  # a restore may be waiting for it
 
     def _has_news(self, name: NodeName, request: StorageHeartbeatRequest) -> bool:
-        # A node of an earlier release never names a version.
-        if request.groups_version not in {"", self._assignments.groups_version(name)}:
+        if request.groups_version != self._assignments.groups_version(name):
             return True
         return self._assignments.branches(name) != list(request.known.branches)
 

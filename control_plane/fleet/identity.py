@@ -6,7 +6,7 @@
 | another | same        | the node with a new disk                                          |
 | another | another     | a successor of the same name, unless the node is alive            |
 
-A process of an earlier release has no id, and counts as having the same.
+A node that was registered without an id counts as having the same.
 
 A new disk's id is registered only once it holds a copy. Until then the former directory is not out
 of date, and may be all that is left: the nodes may have started without their disks mounted.

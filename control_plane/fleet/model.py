@@ -33,7 +33,7 @@ class StorageMember:
     pages_address: str
     page_frames_address: str
     id: str = ""
-    """The id of the node's data directory; empty if an earlier release reported."""
+    """The id of the node's data directory; empty if an earlier release registered it."""
 
     @property
     def keeps_pages(self) -> bool:
@@ -166,8 +166,6 @@ class NodeView:
     used_bytes: int = 0
     groups: int = 0
     """The number of protection groups of which the node is a member or the learner."""
-    outdated: bool = False
-    """Whether the node runs an earlier release, which knows no membership epochs."""
     silent_s: float = 0.0
     """How long the node has been lost, not counting outages and time in which this process did not
     run.
@@ -213,8 +211,6 @@ class GroupView:
     """The group's fully created volumes."""
     unfinished: tuple[VolumeId, ...] = ()
     """The group's volumes that are still being created."""
-    outdated: tuple[str, ...] = ()
-    """The live instances and replicators of an earlier release."""
     unaware: tuple[str, ...] = ()
     """The instances and replicators that may be alive and have not reported the group's membership
     epoch.

@@ -173,5 +173,4 @@ class StorageNodes:
             free_bytes=report.disk.free_bytes if report else 0,
             used_bytes=report.disk.used_bytes if report else 0,
             groups=len(self.registry.groups_of(node.name)),
-            outdated=report is not None and not report.member.id,
         )

@@ -81,8 +81,6 @@ def unfit_reason(node: NodeView, leaving: NodeView) -> str:
         return f"{node.name} is {node.node.state.value}"
     if not node.alive:
         return f"{node.name} does not report"
-    if node.outdated:
-        return f"{node.name} runs an earlier release; upgrade it"
     return ""
 
 

@@ -81,10 +81,8 @@ class CatalogCopies(recovery_pb2_grpc.RecoveryServicer):
         do not. Once set, it stays.
         """
         self._is_new = not (catalog.volumes.owners or catalog.first.state.revision())
-        self._stored: dict[str, int | None] = {}
-        """The catalog revision on each storage node whose copy agrees with the local catalog; None
-        for a node of an earlier release.
-        """
+        self._stored: dict[str, int] = {}
+        """The catalog revision on each storage node whose copy agrees with the local catalog."""
         self._foreign: set[str] = set()
         """The nodes that have another fleet's catalog."""
         self._manifest = CatalogManifest()
@@ -119,9 +117,6 @@ class CatalogCopies(recovery_pb2_grpc.RecoveryServicer):
             if request.segments and not self._catalog.volumes.owners and self._is_new:
                 self._contradict(_MISSING)
             self._check_copy(request.node.name, request.catalog)
-        elif not request.rest_as_told:
-            self._stored[request.node.name] = None
-            self._progress.notify()
 
     def _check_copy(self, node: str, copy: CatalogManifest) -> None:
         self._check_usable()
@@ -191,7 +186,7 @@ class CatalogCopies(recovery_pb2_grpc.RecoveryServicer):
             return
         members = entry.service.coordinator.storage_names()
 
-        def stored() -> list[int | None]:
+        def stored() -> list[int]:
             return [self._stored[name] for name in members if name in self._stored]
 
         await self._require(lambda: self._is_new or confirms(stored()))
@@ -243,7 +238,7 @@ class CatalogCopies(recovery_pb2_grpc.RecoveryServicer):
         alive = [name for name in self._nodes.names(None) if self._nodes.silence(name).alive]
 
         def all_have_it() -> bool:
-            return all(each is None or each >= revision for each in map(self._stored.get, alive))
+            return all(self._stored.get(name, revision) >= revision for name in alive)
 
         await self._until(all_have_it, _WAIT_S)
 
@@ -262,8 +257,7 @@ class CatalogCopies(recovery_pb2_grpc.RecoveryServicer):
 
         A fleet without a volume has nothing to lose, and publishes nothing.
         """
-        wanted = any(each is not None for each in self._stored.values())
-        if not (wanted and self._has_read_quorum() and self._catalog.volumes.owners):
+        if not (self._has_read_quorum() and self._catalog.volumes.owners):
             return
         stores = self._catalog.stores()
         before = {name: store.sha256 for name, store in self._manifest.stores.items()}

@@ -20,21 +20,18 @@ def is_dropped(directory: str) -> bool:
     return PurePath(directory).name.startswith(".")
 
 
-def confirms(stored: Collection[int | None]) -> bool:
+def confirms(stored: Collection[int]) -> bool:
     """Whether enough storage nodes agree with the local catalog to show that it is not out of date.
     `stored` are the revisions of their copies.
 
-    A revision of None stands for a node of an earlier release. Nodes without a copy may have lost
-    their disks, so it takes more of them than a volume can lose.
+    Nodes without a copy may have lost their disks, so it takes more of them than a volume can lose.
     """
     return sum(each != 0 for each in stored) >= SIX_WAY.read or len(stored) >= SIX_WAY.write
 
 
-def is_durable(revision: int, stored: Collection[int | None]) -> bool:
-    """Whether a write quorum of storage nodes has this revision of the catalog. Nodes of an earlier
-    release count too.
-    """
-    return sum(each is None or each >= revision for each in stored) >= SIX_WAY.write
+def is_durable(revision: int, stored: Collection[int]) -> bool:
+    """Whether a write quorum of storage nodes has this revision of the catalog."""
+    return sum(each >= revision for each in stored) >= SIX_WAY.write
 
 
 def contradiction(revisions: Mapping[str, int], copy: CatalogManifest) -> str:

@@ -136,7 +136,7 @@ class _Refusal(grpc.GenericRpcHandler):  # type: ignore[type-arg]  # generic in 
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
         async def refuse(request: bytes, _context: _Context) -> NoReturn:
-            if handler_call_details.method == "/boreal.Control/StorageHeartbeat":
+            if handler_call_details.method == "/boreal.v2.Control/StorageHeartbeat":
                 self._on_heartbeat(StorageHeartbeatRequest.FromString(request))
             raise RecoveryNeeded.because(self._cause)
 

@@ -18,7 +18,6 @@ from boreal.errors import (
     BorealError,
     MalformedRequest,
     NotNow,
-    UnknownCall,
     UnknownOutcome,
     Unreachable,
 )
@@ -331,7 +330,7 @@ class RegionsService(regions_pb2_grpc.RegionsServicer):
                 return RegionReply(change=await changes.await_writer(request.await_writer))
             case "failover":
                 return RegionReply(change=await changes.failover(request.failover))
-        raise UnknownCall(f"{self.links.region} runs an older version; update it")
+        raise MalformedRequest("a region's message is empty")
 
     def _answer_exchange(self, sender: str, message: Exchange) -> Exchange:
         member = next((m for m in self.members if m.entry.spec.uid == message.receiver_uid), None)

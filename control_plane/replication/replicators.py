@@ -26,10 +26,8 @@ class Replicators:
     def __init__(self, clock: Clock, probe: ProcessProbe = lambda _: None) -> None:
         """Create an empty list. `probe` tells whether a replicator that timed out still runs."""
         self._addresses: dict[str, str] = {}
-        self._epochs: dict[str, Mapping[str, int] | None] = {}
-        """The membership epochs that each replicator uses, by cluster; None for an earlier
-        release.
-        """
+        self._epochs: dict[str, Mapping[str, int]] = {}
+        """The membership epochs that each replicator uses, by cluster."""
         self._detector = FailureDetector(
             clock,
             lambda name: probe(name) if name in self._addresses else None,
@@ -49,8 +47,7 @@ class Replicators:
         if request.incarnation not in self._addresses:
             _log.info("new replicator", incarnation=request.incarnation, address=request.address)
         self._addresses[request.incarnation] = request.address
-        epochs = request.membership_epochs if request.follows_membership else None
-        self._epochs[request.incarnation] = epochs
+        self._epochs[request.incarnation] = request.membership_epochs
         self.reported.notify()
         return self._detector.heard(request.incarnation, request.pid)
 
@@ -70,14 +67,9 @@ class Replicators:
         """The incarnations that report, the primary first."""
         return [name for name in self._addresses if not self.is_lost(name)]
 
-    def any_outdated(self) -> bool:
-        """Whether a live replicator is of a release that cannot follow a membership change."""
-        return any(self._epochs[name] is None for name in self.alive())
-
     def lag_behind(self, uid: str, membership_epoch: int) -> bool:
         """Whether a live replicator uses an older membership epoch for the cluster `uid`."""
-        reported = (self._epochs[name] or {} for name in self.alive())
-        return any(epochs.get(uid, 0) < membership_epoch for epochs in reported)
+        return any(self._epochs[name].get(uid, 0) < membership_epoch for name in self.alive())
 
     def primary_address(self) -> str | None:
         """Return the primary replicator's address; None if no replicator reports."""

@@ -11,7 +11,6 @@ from typing import Final, NoReturn, Protocol
 from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import BorealError
 from boreal.observability import logs
-from boreal.quorum import SIX_WAY
 from boreal.rpc.generated.catalog_pb2 import BackupState, RestoreState
 from boreal.rpc.generated.control_pb2 import ReplicatorHeartbeatRequest, ReplicatorHeartbeatResponse
 from boreal.rpc.generated.replicator_pb2 import BackupReport
@@ -200,8 +199,7 @@ class Replication:
         if primary:
             for entry in [each for each in self._replicas if self._lacks_seeder(each)]:
                 with self._logged():
-                    reason = _outdated_reason(entry, request)
-                    reason = reason or entry.service.replica.assign(request.incarnation)
+                    reason = entry.service.replica.assign(request.incarnation)
                     retried = entry in self._failed_seedings and entry.restore
                     error = reason or (retried.error if retried else "")
                     self._show_restore(entry, RestoreState(error=error))
@@ -373,17 +371,6 @@ class Replication:
             if why != self._last_problem:
                 _log.error("cannot follow the replicator", why=why)
             self._last_problem = why
-
-
-def _outdated_reason(entry: Entry, request: ReplicatorHeartbeatRequest) -> str:
-    """Why this replicator is too old to seed a volume in this fleet; empty if it is not.
-
-    One of an earlier release takes every volume to be on the first cluster's nodes.
-    """
-    registered = entry.service.coordinator.nodes.registry.nodes
-    if request.follows_membership or len(registered) <= SIX_WAY.copies:
-        return ""
-    return "the replicator is of an earlier release, which knows only six storage nodes; upgrade it"
 
 
 def _unarchived(entry: Entry, report: BackupReport) -> frozenset[VolumeId]:

@@ -155,10 +155,7 @@ class DockerRuntime(ComposeStack):
         if spec.name == FIRST:
             placement = self._first_placement(spec)
         else:
-            # A container of an earlier release publishes fewer ports.
-            wanted = self._bindings(spec.port)
-            inside = (ENDPOINTS in found and found[ENDPOINTS].ports) or wanted
-            bindings = {port: at for port, at in wanted.items() if port in inside}
+            bindings = self._bindings(spec.port)
             placement = published_placement(spec, self._name(spec, ENDPOINTS), bindings)
         for each in spec.instances:
             if container := found.get(each.name):

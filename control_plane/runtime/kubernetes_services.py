@@ -1,7 +1,6 @@
 """The Services of a cluster's instance endpoints and custom endpoints. Pure.
 
-Each leads to a port of its own in the cluster's endpoint pods, so a new one changes no pod. The
-ports are named: a Service then leaves out the pods of an earlier release, which lack them.
+Each leads to a port of its own in the cluster's endpoint pods, so a new one changes no pod.
 """
 
 from __future__ import annotations

@@ -127,19 +127,9 @@ class MysqlServer(Server):
         raise malformed(f"the database asks for the authentication plugin {plugin!r}")
 
     async def _request_reports(self) -> None:
-        """Ask the server to report the session's state after each response, and note whether it
-        does.
-
-        A ping follows the request, so the next packet is a report, or from an older plugin the
-        ping's OK.
-        """
+        """Ask the server to report the session's state after each response, from this one on."""
+        self.reports_state = True
         await self.run(REPORTS_ON)
-        self.write(wire.packet(0, bytes([wire.PING])))
-        sequence, _ = await wire.read_packet(self.read, _MAX_PACKET_BYTES)
-        self.reports_state = sequence > 1
-        if self.reports_state:
-            await wire.read_packet(self.read, _MAX_PACKET_BYTES)
-            self.take_report(await self.read(REPORT_PACKET.size))
 
     def take_report(self, packet: bytes) -> None:
         """Parse the state report that follows a response. Any other packet closes the

@@ -12,7 +12,7 @@ from db_proxy.errors import CONNECTION_LOST, NOT_SUPPORTED, ErrorCode, Rejection
 from db_proxy.mysql import pinning, wire
 from db_proxy.mysql.response import FIRST_PHASE, HEAD_BYTES, REPORT_PACKET, Phase, Report, Response
 from db_proxy.mysql.server import MysqlServer
-from db_proxy.session import MAX_STATEMENT_BYTES, TOO_LONG, UNREPORTED, Session
+from db_proxy.session import MAX_STATEMENT_BYTES, TOO_LONG, Session
 
 _WARNINGS_S: Final = 0.05
 """How long a session keeps its connection after a warning, as drivers then send SHOW WARNINGS."""
@@ -165,8 +165,8 @@ class MysqlSession(Session[MysqlServer]):
 
         Returns False if the proxy must first restore state that the client's last statement left.
         """
-        if effect.pin or not server.reports_state:
-            self._pin(effect.pin or UNREPORTED, data)
+        if effect.pin:
+            self._pin(effect.pin, data)
         if not self._continues:
             if effect.reads_counts or (effect.reads_warnings and self._has_warnings):
                 self._own_reply, self._last_server = wire.error_payload(_NOT_KEPT), None
@@ -258,7 +258,7 @@ class MysqlSession(Session[MysqlServer]):
             server.close()
         else:
             self._withheld += data[:at]
-            if size - at >= REPORT_PACKET.size or not server.reports_state:
+            if size - at >= REPORT_PACKET.size:
                 self._end_response(server)
 
     def _end_response(self, server: MysqlServer) -> None:

@@ -11,7 +11,7 @@ from db_proxy.errors import Rejection, malformed
 from db_proxy.postgres import pinning, wire
 from db_proxy.postgres.pipeline import MAX_STATEMENTS, Pipeline
 from db_proxy.postgres.server import PostgresServer, with_custom_names
-from db_proxy.session import MAX_STATEMENT_BYTES, TOO_LONG, UNREPORTED, Session
+from db_proxy.session import MAX_STATEMENT_BYTES, TOO_LONG, Session
 
 _LARGE_BYTES: Final = (1 << 30) - 2
 _NAMES_BYTES: Final = 2048
@@ -163,8 +163,6 @@ class PostgresSession(Session[PostgresServer]):
             return True
         if (server := self._borrow()) is None:
             return False
-        if not server.reports_state:
-            self._pin(UNREPORTED)
         if server.parameters is not self._parameters:
             self._tell_parameters(server.parameters)
         if server.has_foreign_sequences:  # or `lastval` would return another client's value

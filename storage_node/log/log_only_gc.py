@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from typing import Final, NoReturn
 
-from boreal.errors import UnknownCall
 from boreal.observability import logs
 from boreal.types import wal_segment_start
 from storage_node.log.membership import Membership
@@ -43,12 +42,7 @@ class LogOnlyGc:
         held = {volume: segment for volume, segment in self._volumes if _holds_more(segment)}
         if not held:
             return
-        try:
-            gc_cutoff = await self._peers.gc_cutoff(held)
-        except UnknownCall as error:
-            _log.info("WAL is kept until all nodes are upgraded", why=error.message)
-            return
-        for volume, lsn in gc_cutoff.items():
+        for volume, lsn in (await self._peers.gc_cutoff(held)).items():
             if not held[volume].closed:  # it may have been dropped meanwhile
                 held[volume].shared.gc_cutoff = lsn
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping
-from contextlib import suppress
 from typing import NamedTuple
 
 from grpc import aio
@@ -14,7 +13,6 @@ from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import (
     BorealError,
-    UnknownCall,
     UnknownOutcome,
     Unreachable,
 )
@@ -157,20 +155,14 @@ class Peers:
         if time.monotonic() < self._silent_until.get(name, 0.0):
             return {}
         request = storage_pb2.GetPositionsRequest(volume_ids=volumes)
-        found: dict[str, storage_pb2.Position] = {}
         try:
             with calling(name, "GetPositions"):
                 timeout_s = stretched_s(_POSITION_TIMEOUT_SECONDS)
                 return (await self._stub(name).GetPositions(request, timeout=timeout_s)).positions
-        except UnknownCall:  # an earlier release
-            for volume in volumes:
-                with suppress(BorealError):
-                    found[volume] = await self.position(name, volume, _ANY_EPOCH)
-        except UnknownOutcome:
-            self._silent_until[name] = time.monotonic() + _SILENT_SECONDS
-        except BorealError:
+        except BorealError as error:
+            if isinstance(error, UnknownOutcome):
+                self._silent_until[name] = time.monotonic() + _SILENT_SECONDS
             return {}
-        return found
 
     async def log(
         self, name: NodeName, volume: VolumeId, epoch: Epoch, start: Lsn, end: Lsn
@@ -214,13 +206,10 @@ class Peers:
     async def slots(
         self, name: NodeName, volume: VolumeId, epoch: Epoch
     ) -> storage_pb2.ReplicationSlots:
-        """A peer's replication slots; empty if its release does not store them."""
+        """Fetch the replication slots that a peer stores."""
         request = storage_pb2.GetSlotsRequest(volume=self._counted_ref(volume, epoch))
-        try:
-            with calling(name, "GetSlots"):
-                return await self._bundles(name).GetSlots(request, timeout=_BUNDLE_TIMEOUT_SECONDS)
-        except UnknownCall:
-            return storage_pb2.ReplicationSlots()
+        with calling(name, "GetSlots"):
+            return await self._bundles(name).GetSlots(request, timeout=_BUNDLE_TIMEOUT_SECONDS)
 
     async def bundle_content(
         self, name: NodeName, volume: VolumeId, epoch: Epoch, sha256: bytes

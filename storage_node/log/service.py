@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import shutil
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
@@ -135,17 +134,6 @@ class StorageLogService(storage_pb2_grpc.StorageLogServicer):
         segment.check_membership(request.volume.membership_epoch)
         self._on_change()
         return position_of(self._node, segment)
-
-    async def DropVolume(
-        self, request: storage_pb2.DropVolumeRequest, _context: Context
-    ) -> storage_pb2.DropVolumeResponse:
-        """Remove a volume."""
-        volume = check_volume_id(request.volume.volume_id)
-        rest = self._volumes.drop(volume, epoch_of(request.volume))
-        self._on_change()
-        if rest is not None:
-            await asyncio.to_thread(shutil.rmtree, rest)
-        return storage_pb2.DropVolumeResponse()
 
     async def Fence(
         self, request: storage_pb2.FenceRequest, _context: Context

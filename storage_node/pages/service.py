@@ -89,8 +89,6 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
         volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
         sources = CopySources(volume.volume, epoch_of(request.volume), request.sources)
         async with aclosing(sources), _importing(volume):
-            if volume.shared.joining:  # callers of earlier releases know no PlanCopy
-                await plan_copy(volume, sources, (), self._volumes.opened)
             lowest = await copy_from_peers(volume, sources, self._volumes.opened)
         return storage_pb2.CopyPagesResponse(lowest_lsn=lowest)
 
@@ -221,7 +219,6 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
             log_scl=volume.shared.scl,
             failure=volume.failure,
             floor_lsn=volume.shared.gc_horizon,
-            takes_compressed_pages=True,
         )
         gauges = volume.gauges
         if gauges is not None:

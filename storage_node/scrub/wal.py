@@ -137,7 +137,7 @@ class WalChecker:
         digests = {}
 
         async def ask(name: NodeName) -> None:
-            with suppress(BorealError):  # it is down, damaged itself, or of an earlier release
+            with suppress(BorealError):  # it is down, or damaged itself
                 digests[name] = await self._peers.log_digest(
                     name, file.volume, positions[name].promised, file.start, file.end
                 )

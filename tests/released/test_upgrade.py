@@ -2,7 +2,8 @@
 
 Method: the release is built from git, since its encrypted MySQL volume is too large to commit. It
 stores both engines, a clone, a snapshot, an archive, a replaced node, an integration and AWS
-records. Then this checkout starts the same directory.
+records. Then this checkout's `boreal up` restarts the running fleet, while a ledger writes to each
+engine.
 """
 
 import os
@@ -10,14 +11,17 @@ import shutil
 import subprocess
 import sysconfig
 import venv
+from contextlib import ExitStack
 from dataclasses import dataclass
 
 import pytest
 
 from boreal.engines.downloads import cached_download
 from boreal.local.cluster import directory_of
+from boreal.local.process_record import Record
 from boreal.system import syscalls
 from boreal.system.cached_files import ensure_file
+from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.clones import clone, created
 from tests.e2e.local import LocalCluster, fleet_directory
 from tests.e2e.mysql.cluster import MysqlCluster
@@ -172,20 +176,31 @@ def answers(main):
     }
 
 
+def running_processes(fleet):
+    """The records of the live processes of all clusters, by their paths in the fleet."""
+    paths = (*fleet.glob("run/*.json"), *fleet.glob("clusters/*/run/*.json"))
+    records = {str(x.relative_to(fleet)): Record.from_json(x.read_text()) for x in paths}
+    return {name: record for name, record in records.items() if record and record.lives}
+
+
 @dataclass(frozen=True)
 class Upgraded:
     main: LocalCluster
+    old: ReleasedCluster
     archive: str
     """The URL of a copy of the archive, to which only the release has written."""
     early: list
     answers: dict
+    violations: list
+    """What the ledgers' checks have found."""
+    former_processes: dict
 
 
 @pytest.fixture(
     scope="module",
     params=[
-        *(pytest.param(x, marks=pytest.mark.long) for x in ("formats-3-to-5", "1.0.0", "1.2.0")),
-        "1.1.0",
+        *(pytest.param(x, marks=pytest.mark.long) for x in ("formats-3-to-5", "1.0.0", "1.1.0")),
+        "1.2.0",
     ],
 )
 def upgraded(request, tmp_path_factory):
@@ -202,10 +217,41 @@ def upgraded(request, tmp_path_factory):
         copy = shutil.copytree(scratch / "archive", scratch / "copy")
         old.boreal("up")
         main = LocalCluster(directory)
-        for command in (("aws-env",), ("create", "other")):
-            assert "an earlier release" in " ".join(main.boreal(*command, check=False).split())
-        assert "restarting all of it" in main.boreal("up")
-        yield Upgraded(main, copy.as_uri(), early, before)
+        for command in (("status",), ("aws-env",), ("create", "other"), ("restart", "sn-1")):
+            refusal = " ".join(main.boreal(*command, check=False).split())
+            assert "another release" in refusal
+            assert "`boreal up" in refusal
+        with ExitStack() as stack:
+            dsns = (main.dsn, clone_and_mysql(main)[1].dsn)
+            ledgers = [stack.enter_context(LedgerRun(dsn, timeout_s=30)) for dsn in dsns]
+            for ledger in ledgers:
+                ledger.progress(5)
+            clone_and_mysql(main)[0].query("select 1")
+            former = running_processes(directory)
+            assert "restarting all of it" in main.boreal("up")
+            for ledger in ledgers:
+                ledger.progress(5)
+            violations = [each for ledger in ledgers for each in ledger.violations()]
+        yield Upgraded(main, old, copy.as_uri(), early, before, violations, former)
+
+
+def test_no_acknowledged_commit_is_lost(upgraded):
+    assert upgraded.violations == []
+
+
+def test_every_process_is_replaced(upgraded):
+    former = upgraded.former_processes
+    assert {"run/aws.json", "run/warehouse.json", "clusters/dev/run/db-1.json"} <= former.keys()
+    assert [name for name, record in former.items() if record.lives] == []
+    until(
+        lambda: former.keys() <= running_processes(upgraded.main.directory).keys(),
+        "each process to run again",
+    )
+
+
+def test_the_releases_command_is_refused(upgraded):
+    refusal = " ".join(upgraded.old.boreal("failover", check=False).split())
+    assert "another release of Boreal" in refusal or "another version of Boreal" in refusal
 
 
 def test_the_answers_are_the_same(upgraded):

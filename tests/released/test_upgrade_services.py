@@ -2,7 +2,7 @@
 
 The release then refuses the migrated fleet, and harms nothing.
 
-Method: as in test_upgrade.py, with the first release that had these features.
+Method: as in test_upgrade.py, with the last release.
 """
 
 import json
@@ -12,13 +12,18 @@ import pytest
 
 from tests.e2e.local import LocalCluster, fleet_directory
 from tests.released.json_fields import check_fields
-from tests.released.test_upgrade import POSTGRES_SUM, REPOSITORY, ReleasedCluster, install_release
+from tests.released.test_upgrade import (
+    POSTGRES_SUM,
+    RELEASES,
+    REPOSITORY,
+    ReleasedCluster,
+    install_release,
+)
 from tests.support.aws_account import Account
 from tests.support.incidents import expect
 from tests.support.proxies import running_proxy
 from tests.support.services import only_if
 
-RELEASE = "8a5f7bd5"
 INSERT = "insert into t select n, md5(n::text) from generate_series({}, {}) n"
 
 pytestmark = only_if((REPOSITORY / ".git").exists(), "needs the repository's history")
@@ -26,7 +31,7 @@ pytestmark = only_if((REPOSITORY / ".git").exists(), "needs the repository's his
 
 @pytest.mark.long
 def test_the_services_go_on_and_there_is_no_way_back(tmp_path):
-    program = install_release(tmp_path, RELEASE, majors="18")
+    program = install_release(tmp_path, RELEASES["1.2.0"], majors="18")
     with fleet_directory() as directory:
         old, main = ReleasedCluster(directory, program), LocalCluster(directory)
         expect("traceback", matching="_schedule_rpc_coro")  # the release may print it as it stops
@@ -39,9 +44,8 @@ def test_the_services_go_on_and_there_is_no_way_back(tmp_path):
             old.boreal("blue-green create", "--setting=work_mem=16MB")
             old.query(INSERT.format(1001, 2000))
             stored = old.query(POSTGRES_SUM)
-            old.boreal("down")
 
-            main.boreal("up")
+            assert "restarting all of it" in main.boreal("up")
             check_fields("blue-green list", json.loads(main.boreal("blue-green list", "--json")))
             proxy.await_health("AVAILABLE")
             pooled = f"postgresql://boreal:{password}@{proxy.host}/postgres"
@@ -54,7 +58,9 @@ def test_the_services_go_on_and_there_is_no_way_back(tmp_path):
             assert main.query(POSTGRES_SUM, pooled) == stored
         main.boreal("down")
 
-        with pytest.raises(AssertionError, match="written by another version of Boreal"):
+        with pytest.raises(
+            AssertionError, match=r"another version of Boreal|there is no downgrade"
+        ):
             old.boreal("up")
         main.boreal("up")
         assert main.query(POSTGRES_SUM) == stored

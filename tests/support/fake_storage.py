@@ -15,8 +15,10 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from typing import Any
 
+import lz4.block
+
 from boreal.engines.page_digest import digest_pages
-from boreal.errors import BorealError, CorruptData, DiskFull, NoBundle, UnknownCall
+from boreal.errors import BorealError, CorruptData, DiskFull, NoBundle
 from boreal.quorum import Lineage, SegmentState
 from boreal.rpc import framed_streams
 from boreal.rpc.edge import (
@@ -69,7 +71,6 @@ class FakeStorageNode(
         self.calls: list[str] = []
         self.failure: BorealError | None = None
         self.hanging = False
-        self.older = False
         """Act as a release without replication slots and replica volumes."""
         self.writer_silent_ms = 0
         self.pages_sent = 0
@@ -173,7 +174,7 @@ class FakeStorageNode(
     async def CreateVolume(self, request: Any, context: Any) -> storage_pb2.Position:
         await self._enter("CreateVolume", request.volume)
         self.created = request
-        if request.lineage and not self.older:
+        if request.lineage:
             lineage = lineage_from_wire(request.lineage)
             self.state = replace(self.state, promised=lineage.last.epoch, lineage=lineage)
         return self._position()
@@ -272,8 +273,9 @@ class FakeStorageNode(
             for run in (request, *request.more):
                 known = self.pages.setdefault(fork_from_wire(run.fork), [])
                 assert run.first_block == len(known)
-                for at in range(0, len(run.pages), PAGE_BYTES):
-                    known.append(run.pages[at : at + PAGE_BYTES])
+                for page in run.compressed_pages:
+                    is_whole = len(page) == PAGE_BYTES
+                    known.append(page if is_whole else lz4.block.decompress(page, PAGE_BYTES))
                     taken += 1
         assert complete
         return storage_pb2.ImportPagesResponse(pages=taken)
@@ -318,8 +320,6 @@ class FakeStorageNode(
 
     async def GetSlots(self, request: Any, context: Any) -> storage_pb2.ReplicationSlots:
         await self._enter("GetSlots", request.volume)
-        if self.older:
-            raise UnknownCall("GetSlots")
         return self.slots
 
     async def GetContent(

@@ -51,7 +51,8 @@ def test_json_may_only_gain_fields(today, expected):
 def test_the_package_and_the_changelog_have_the_programs_version():
     project = tomllib.loads((interface.ROOT / "pyproject.toml").read_text())["project"]
     assert project["version"] == __version__
-    assert f"\n## {__version__}\n" in (interface.ROOT / "CHANGELOG.md").read_text()
+    heading = "Unreleased" if ".dev" in __version__ else __version__
+    assert f"\n## {heading}\n" in (interface.ROOT / "CHANGELOG.md").read_text()
 
 
 def test_make_help_lists_every_target():

@@ -8,7 +8,6 @@ from collections.abc import Mapping, Sequence
 from boreal.client.control import Place
 from boreal.concurrency.waiting import wait_until
 from boreal.engines import MYSQL
-from boreal.errors import BadUsage
 from boreal.migration.mysql import address, comparison, cutover, inventory
 from boreal.migration.mysql.accounts import read_accounts
 from boreal.migration.mysql.agent import Agent
@@ -83,12 +82,7 @@ class LiveMysql:
 
     def _copy(self, job: Job) -> None:
         agent = Agent(self._place, job.name)
-        # If the agent cannot be reached, this fails before the copy.
-        if not agent.call(ControlImportRequest.DESCRIBE).knows_authorities and self._address.ssl_ca:
-            raise BadUsage(
-                "the new cluster runs an earlier release of Boreal, which would not verify the "
-                "source's certificate; restart the fleet with this release"
-            )
+        agent.call(ControlImportRequest.DESCRIBE)  # if it cannot be reached, fail before the copy
         with self._address.connect() as source:
             adopt_time_zones(source, self._place, job)
         began = time.monotonic()

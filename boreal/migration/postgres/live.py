@@ -40,13 +40,6 @@ _CONNECT_S = 30.0
 _STEADY_S = 0.3
 _SCHEMA, _VERIFIED = "schema 2", "verified"
 """The keys in `Job.notes` of the schema's digest, and of the verified cut-over."""
-_SCHEMA_FORMAT_1 = "schema"
-"""The key of the schema's digest in an import that release 1.0.0 began, until its next check."""
-_SUSPENDED = "comparison"
-"""The key in `Job.notes` that records that all statements of `Suspended.suspend` have run.
-
-The key is spelled "comparison" because earlier releases named it so.
-"""
 _SCHEMA_CHANGED = (
     "the source's schema has changed since the copy, or it has large objects now. Logical "
     "replication carries neither; use --abort and import again"
@@ -123,7 +116,6 @@ class LivePostgres(OneShot):
                 for statement in suspended.suspend:
                     run(target, statement)
                 _rehearse_cutover(source, target, suspended.resume)
-                job.remember({_SUSPENDED: "yes"})
                 set_read_only(target, self._server.database)
                 replication.subscribe(target, conninfo)
                 wait_until(
@@ -182,7 +174,6 @@ class LivePostgres(OneShot):
         if problems := self.status(job).problems:
             raise Failed("; ".join(problems))
         with self._server.session() as source, self._target(job).session() as target:
-            _upgrade(source, target, job)
             check_extension_tables(source, target)
             Verification(job, self._server, source, target).verify(wait_s)
 
@@ -215,7 +206,6 @@ class LivePostgres(OneShot):
     def _cut_over(self, source: Session, target: Session, job: Job, wait_s: float) -> None:
         replication = Replication(job.token)
         replication.lag_bytes(source)  # raises if the slot is lost
-        _upgrade(source, target, job)
 
         def check_schema() -> None:
             if self._has_schema_changed(source, job):
@@ -258,22 +248,10 @@ class LivePostgres(OneShot):
         return Server.of(job.target, self._server.database)
 
     def _has_schema_changed(self, source: Session, job: Job) -> bool:
-        replication = Replication(job.token)
-        digest = live_checks.schema_digest(self._server, source, replication)
-        if _SCHEMA not in job.notes:  # the former digest is read last, so it vouches for this one
-            former = live_checks.format_1_digest(self._server, source, replication)
-            if former != job.notes[_SCHEMA_FORMAT_1]:
-                return True
-            job.remember({_SCHEMA: digest})
+        if _SCHEMA not in job.notes:
+            raise BadUsage("release 1.0 of Boreal began this import; use --abort and import again")
+        digest = live_checks.schema_digest(self._server, source, Replication(job.token))
         return digest != job.notes[_SCHEMA]
-
-
-def _upgrade(source: Session, target: Session, job: Job) -> None:
-    """Update an import that an earlier release began, by suspending its NOT VALID checks too."""
-    if _SUSPENDED not in job.notes:
-        for statement in read_suspended(source).suspend:
-            run(target, statement)
-        job.remember({_SUSPENDED: "yes"})
 
 
 def _rehearse_cutover(source: Session, target: Session, resume: Sequence[str]) -> None:

@@ -86,9 +86,6 @@ select format('%s %s', r.oid, part) from ({RELATIONS}) r, lateral (
 ALTER COLUMN ... TYPE ... USING creates the column's constraints and default again; for a column
 that has neither, see `NAME_VERSIONS`.
 """
-_FORMAT_1_VERSIONS = f"""
-select format('%s %s %s', r.oid, attnum, a.xmin) from ({RELATIONS}) r
-join pg_attribute a on attrelid = r.oid and attnum > 0 where relkind = 'r'"""
 
 
 def check_replication(server: Server, source: Session) -> Iterator[Finding]:
@@ -124,12 +121,6 @@ def schema_digest(server: Server, source: Session, replication: Replication, *op
     """Return a hash that changes with the database's schema. `options` are passed to pg_dump."""
     history = column(source, _HISTORY.format(tables=_IDENTITIES, name=replication.name))
     return digest_of((history, schema.digest(server, major_version(source), *options)))
-
-
-def format_1_digest(server: Server, source: Session, replication: Replication) -> str:
-    """The `schema_digest` of release 1.0.0, which VACUUM FULL and CLUSTER can change."""
-    history = column(source, _HISTORY.format(tables=_FORMAT_1_VERSIONS, name=replication.name))
-    return digest_of((history, schema.digest(server, major_version(source), whole=True)))
 
 
 def digest_of(state: object) -> str:

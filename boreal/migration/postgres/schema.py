@@ -123,12 +123,12 @@ def _statements(script: IO[bytes]) -> Iterator[bytes]:
     return (item.text for item in items(script) if isinstance(item, Statement))
 
 
-def digest(server: Server, major: int, *options: str, whole: bool = False) -> str:
-    """A hash of the schema's definition. Unless `whole`, ordinary work does not change it."""
+def digest(server: Server, major: int, *options: str) -> str:
+    """A hash of the schema's definition, which ordinary work does not change."""
     total = hashlib.sha256()
     with dump(server, major, "--schema-only", *options) as statements:
         for statement in statements:
-            if whole or not _INCIDENTAL.match(statement):
+            if not _INCIDENTAL.match(statement):
                 total.update(statement)
     return total.hexdigest()
 

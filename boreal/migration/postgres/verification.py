@@ -29,10 +29,10 @@ from boreal.migration.source import Job, note
 _POLL_S = 0.02
 _LEAST_WAIT_S = 10.0
 _CLIENT_COMMITS = """select pg_postmaster_start_time() || ' '
-  || current_setting('boreal.client_commits', true)"""
+  || current_setting('boreal.client_commits')"""
 """A query whose result changes when a client commits a write or the instance restarts.
 
-It is null if the instance runs an earlier release. See extension/cutover.c in the compute node.
+See extension/cutover.c in the compute node.
 """
 _OPEN_WRITES = """select 1 from pg_locks l where locktype = 'transactionid'
   and not exists (select from pg_stat_subscription where pid = l.pid and subname = '{}')
@@ -171,7 +171,7 @@ class Verification:
         started = value(self._source, "select pg_postmaster_start_time()::text")
         sender = self._replication.sender(self._source)
         baseline = f"{commits} {started} {sender} {value(self._source, NAME_VERSIONS)}"
-        return baseline if commits and sender and not is_written else ""
+        return baseline if sender and not is_written else ""
 
     def _await_changes(self, timeout_s: float) -> None:
         lsn = flushed_lsn(self._source)

@@ -27,7 +27,7 @@ from boreal.rpc.generated import common_pb2 as boreal_dot_rpc_dot_generated_dot_
 from boreal.rpc.generated import storage_pb2 as boreal_dot_rpc_dot_generated_dot_storage__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"boreal/rpc/generated/archive.proto\x12\x06\x62oreal\x1a\"boreal/rpc/generated/catalog.proto\x1a!boreal/rpc/generated/common.proto\x1a\"boreal/rpc/generated/storage.proto\"\xb5\x02\n\x0c\x42\x61\x63kupRecord\x12!\n\x04spec\x18\x01 \x01(\x0b\x32\x13.boreal.ClusterSpec\x12\r\n\x05\x66leet\x18\x02 \x01(\t\x12\x12\n\nmaster_key\x18\x03 \x01(\t\x12\x10\n\x08settings\x18\x04 \x01(\x0c\x12%\n\x07volumes\x18\x05 \x03(\x0b\x32\x14.boreal.VolumeRecord\x12\x17\n\x0f\x65xpired_unix_us\x18\x06 \x01(\x04\x12\'\n\x08snapshot\x18\x07 \x01(\x0b\x32\x15.boreal.SnapshotPoint\x12\x15\n\rended_unix_us\x18\x08 \x01(\x04\x12\x0f\n\x07\x64ropped\x18\t \x01(\x08\x12\x10\n\x08\x64\x65leting\x18\n \x01(\x08\x12\x13\n\x0bretained_us\x18\x0b \x01(\x04\x12\x15\n\rlease_unix_us\x18\x0c \x01(\x04\"}\n\x10\x41rchivedSettings\x12\x38\n\x08settings\x18\x01 \x03(\x0b\x32&.boreal.ArchivedSettings.SettingsEntry\x1a/\n\rSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xdb\x01\n\x0cVolumeRecord\x12\x11\n\tvolume_id\x18\x01 \x01(\t\x12\x14\n\x0c\x66rom_unix_us\x18\x02 \x01(\x04\x12\x11\n\tparent_id\x18\x03 \x01(\t\x12\x12\n\nbranch_lsn\x18\x04 \x01(\x04\x12%\n\x06ranges\x18\x05 \x03(\x0b\x32\x15.boreal.ArchivedRange\x12\x14\n\x0cleft_unix_us\x18\x06 \x01(\x04\x12&\n\x0b\x63lock_steps\x18\x07 \x03(\x0b\x32\x11.boreal.ClockStep\x12\x16\n\x0etimes_set_back\x18\x08 \x01(\x04\"G\n\tClockStep\x12\x0b\n\x03lsn\x18\x01 \x01(\x04\x12\x16\n\x0e\x62\x65\x66ore_unix_us\x18\x02 \x01(\x04\x12\x15\n\rafter_unix_us\x18\x03 \x01(\x04\"`\n\rArchivedRange\x12\x11\n\tstart_lsn\x18\x01 \x01(\x04\x12\x0f\n\x07\x65nd_lsn\x18\x02 \x01(\x04\x12\x14\n\x0c\x66rom_unix_us\x18\x03 \x01(\x04\x12\x15\n\runtil_unix_us\x18\x04 \x01(\x04\"@\n\rSnapshotPoint\x12\x11\n\tvolume_id\x18\x01 \x01(\t\x12\x0b\n\x03lsn\x18\x02 \x01(\x04\x12\x0f\n\x07unix_us\x18\x03 \x01(\x04\"@\n\x0b\x41rchivedWal\x12#\n\x07lineage\x18\x01 \x03(\x0b\x32\x12.boreal.EpochStart\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\"e\n\x0e\x41rchivedBundle\x12(\n\x08manifest\x18\x01 \x01(\x0b\x32\x16.boreal.BundleManifest\x12)\n\x08\x63ontents\x18\x02 \x03(\x0b\x32\x17.boreal.ContentLocation\"S\n\x0f\x43ontentLocation\x12\x0e\n\x06sha256\x18\x01 \x01(\x0c\x12\x0c\n\x04part\x18\x02 \x01(\t\x12\x0e\n\x06offset\x18\x03 \x01(\r\x12\x12\n\nsize_bytes\x18\x04 \x01(\r\"i\n\rArchivedImage\x12\x19\n\x11system_identifier\x18\x01 \x01(\x04\x12&\n\x06\x62undle\x18\x02 \x01(\x0b\x32\x16.boreal.ArchivedBundle\x12\x15\n\rcontent_parts\x18\x03 \x01(\r\"4\n\x08PageRuns\x12(\n\x04runs\x18\x01 \x03(\x0b\x32\x1a.boreal.ImportPagesRequestb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"boreal/rpc/generated/archive.proto\x12\tboreal.v2\x1a\"boreal/rpc/generated/catalog.proto\x1a!boreal/rpc/generated/common.proto\x1a\"boreal/rpc/generated/storage.proto\"\xbe\x02\n\x0c\x42\x61\x63kupRecord\x12$\n\x04spec\x18\x01 \x01(\x0b\x32\x16.boreal.v2.ClusterSpec\x12\r\n\x05\x66leet\x18\x02 \x01(\t\x12\x12\n\nmaster_key\x18\x03 \x01(\t\x12\x10\n\x08settings\x18\x04 \x01(\x0c\x12(\n\x07volumes\x18\x05 \x03(\x0b\x32\x17.boreal.v2.VolumeRecord\x12\x17\n\x0f\x65xpired_unix_us\x18\x06 \x01(\x04\x12*\n\x08snapshot\x18\x07 \x01(\x0b\x32\x18.boreal.v2.SnapshotPoint\x12\x15\n\rended_unix_us\x18\x08 \x01(\x04\x12\x0f\n\x07\x64ropped\x18\t \x01(\x08\x12\x10\n\x08\x64\x65leting\x18\n \x01(\x08\x12\x13\n\x0bretained_us\x18\x0b \x01(\x04\x12\x15\n\rlease_unix_us\x18\x0c \x01(\x04\"\x80\x01\n\x10\x41rchivedSettings\x12;\n\x08settings\x18\x01 \x03(\x0b\x32).boreal.v2.ArchivedSettings.SettingsEntry\x1a/\n\rSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xe1\x01\n\x0cVolumeRecord\x12\x11\n\tvolume_id\x18\x01 \x01(\t\x12\x14\n\x0c\x66rom_unix_us\x18\x02 \x01(\x04\x12\x11\n\tparent_id\x18\x03 \x01(\t\x12\x12\n\nbranch_lsn\x18\x04 \x01(\x04\x12(\n\x06ranges\x18\x05 \x03(\x0b\x32\x18.boreal.v2.ArchivedRange\x12\x14\n\x0cleft_unix_us\x18\x06 \x01(\x04\x12)\n\x0b\x63lock_steps\x18\x07 \x03(\x0b\x32\x14.boreal.v2.ClockStep\x12\x16\n\x0etimes_set_back\x18\x08 \x01(\x04\"G\n\tClockStep\x12\x0b\n\x03lsn\x18\x01 \x01(\x04\x12\x16\n\x0e\x62\x65\x66ore_unix_us\x18\x02 \x01(\x04\x12\x15\n\rafter_unix_us\x18\x03 \x01(\x04\"`\n\rArchivedRange\x12\x11\n\tstart_lsn\x18\x01 \x01(\x04\x12\x0f\n\x07\x65nd_lsn\x18\x02 \x01(\x04\x12\x14\n\x0c\x66rom_unix_us\x18\x03 \x01(\x04\x12\x15\n\runtil_unix_us\x18\x04 \x01(\x04\"@\n\rSnapshotPoint\x12\x11\n\tvolume_id\x18\x01 \x01(\t\x12\x0b\n\x03lsn\x18\x02 \x01(\x04\x12\x0f\n\x07unix_us\x18\x03 \x01(\x04\"C\n\x0b\x41rchivedWal\x12&\n\x07lineage\x18\x01 \x03(\x0b\x32\x15.boreal.v2.EpochStart\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\"k\n\x0e\x41rchivedBundle\x12+\n\x08manifest\x18\x01 \x01(\x0b\x32\x19.boreal.v2.BundleManifest\x12,\n\x08\x63ontents\x18\x02 \x03(\x0b\x32\x1a.boreal.v2.ContentLocation\"S\n\x0f\x43ontentLocation\x12\x0e\n\x06sha256\x18\x01 \x01(\x0c\x12\x0c\n\x04part\x18\x02 \x01(\t\x12\x0e\n\x06offset\x18\x03 \x01(\r\x12\x12\n\nsize_bytes\x18\x04 \x01(\r\"l\n\rArchivedImage\x12\x19\n\x11system_identifier\x18\x01 \x01(\x04\x12)\n\x06\x62undle\x18\x02 \x01(\x0b\x32\x19.boreal.v2.ArchivedBundle\x12\x15\n\rcontent_parts\x18\x03 \x01(\r\"7\n\x08PageRuns\x12+\n\x04runs\x18\x01 \x03(\x0b\x32\x1d.boreal.v2.ImportPagesRequestb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -36,28 +36,28 @@ if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_ARCHIVEDSETTINGS_SETTINGSENTRY']._loaded_options = None
   _globals['_ARCHIVEDSETTINGS_SETTINGSENTRY']._serialized_options = b'8\001'
-  _globals['_BACKUPRECORD']._serialized_start=154
-  _globals['_BACKUPRECORD']._serialized_end=463
-  _globals['_ARCHIVEDSETTINGS']._serialized_start=465
-  _globals['_ARCHIVEDSETTINGS']._serialized_end=590
-  _globals['_ARCHIVEDSETTINGS_SETTINGSENTRY']._serialized_start=543
-  _globals['_ARCHIVEDSETTINGS_SETTINGSENTRY']._serialized_end=590
-  _globals['_VOLUMERECORD']._serialized_start=593
-  _globals['_VOLUMERECORD']._serialized_end=812
-  _globals['_CLOCKSTEP']._serialized_start=814
-  _globals['_CLOCKSTEP']._serialized_end=885
-  _globals['_ARCHIVEDRANGE']._serialized_start=887
-  _globals['_ARCHIVEDRANGE']._serialized_end=983
-  _globals['_SNAPSHOTPOINT']._serialized_start=985
-  _globals['_SNAPSHOTPOINT']._serialized_end=1049
-  _globals['_ARCHIVEDWAL']._serialized_start=1051
-  _globals['_ARCHIVEDWAL']._serialized_end=1115
-  _globals['_ARCHIVEDBUNDLE']._serialized_start=1117
-  _globals['_ARCHIVEDBUNDLE']._serialized_end=1218
-  _globals['_CONTENTLOCATION']._serialized_start=1220
-  _globals['_CONTENTLOCATION']._serialized_end=1303
-  _globals['_ARCHIVEDIMAGE']._serialized_start=1305
-  _globals['_ARCHIVEDIMAGE']._serialized_end=1410
-  _globals['_PAGERUNS']._serialized_start=1412
-  _globals['_PAGERUNS']._serialized_end=1464
+  _globals['_BACKUPRECORD']._serialized_start=157
+  _globals['_BACKUPRECORD']._serialized_end=475
+  _globals['_ARCHIVEDSETTINGS']._serialized_start=478
+  _globals['_ARCHIVEDSETTINGS']._serialized_end=606
+  _globals['_ARCHIVEDSETTINGS_SETTINGSENTRY']._serialized_start=559
+  _globals['_ARCHIVEDSETTINGS_SETTINGSENTRY']._serialized_end=606
+  _globals['_VOLUMERECORD']._serialized_start=609
+  _globals['_VOLUMERECORD']._serialized_end=834
+  _globals['_CLOCKSTEP']._serialized_start=836
+  _globals['_CLOCKSTEP']._serialized_end=907
+  _globals['_ARCHIVEDRANGE']._serialized_start=909
+  _globals['_ARCHIVEDRANGE']._serialized_end=1005
+  _globals['_SNAPSHOTPOINT']._serialized_start=1007
+  _globals['_SNAPSHOTPOINT']._serialized_end=1071
+  _globals['_ARCHIVEDWAL']._serialized_start=1073
+  _globals['_ARCHIVEDWAL']._serialized_end=1140
+  _globals['_ARCHIVEDBUNDLE']._serialized_start=1142
+  _globals['_ARCHIVEDBUNDLE']._serialized_end=1249
+  _globals['_CONTENTLOCATION']._serialized_start=1251
+  _globals['_CONTENTLOCATION']._serialized_end=1334
+  _globals['_ARCHIVEDIMAGE']._serialized_start=1336
+  _globals['_ARCHIVEDIMAGE']._serialized_end=1444
+  _globals['_PAGERUNS']._serialized_start=1446
+  _globals['_PAGERUNS']._serialized_end=1501
 # @@protoc_insertion_point(module_scope)

@@ -24,15 +24,15 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n%boreal/rpc/generated/aws_tunnel.proto\x12\x06\x62oreal\",\n\x0bTunnelBytes\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\x12\x0f\n\x07\x63luster\x18\x02 \x01(\t2C\n\tAwsTunnel\x12\x36\n\x06\x41\x63\x63\x65pt\x12\x13.boreal.TunnelBytes\x1a\x13.boreal.TunnelBytes(\x01\x30\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n%boreal/rpc/generated/aws_tunnel.proto\x12\tboreal.v2\",\n\x0bTunnelBytes\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\x12\x0f\n\x07\x63luster\x18\x02 \x01(\t2I\n\tAwsTunnel\x12<\n\x06\x41\x63\x63\x65pt\x12\x16.boreal.v2.TunnelBytes\x1a\x16.boreal.v2.TunnelBytes(\x01\x30\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'boreal.rpc.generated.aws_tunnel_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_TUNNELBYTES']._serialized_start=49
-  _globals['_TUNNELBYTES']._serialized_end=93
-  _globals['_AWSTUNNEL']._serialized_start=95
-  _globals['_AWSTUNNEL']._serialized_end=162
+  _globals['_TUNNELBYTES']._serialized_start=52
+  _globals['_TUNNELBYTES']._serialized_end=96
+  _globals['_AWSTUNNEL']._serialized_start=98
+  _globals['_AWSTUNNEL']._serialized_end=171
 # @@protoc_insertion_point(module_scope)

@@ -35,7 +35,7 @@ class AwsTunnelStub(object):
             channel: A grpc.Channel.
         """
         self.Accept = channel.stream_stream(
-                '/boreal.AwsTunnel/Accept',
+                '/boreal.v2.AwsTunnel/Accept',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_aws__tunnel__pb2.TunnelBytes.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_aws__tunnel__pb2.TunnelBytes.FromString,
                 _registered_method=True)
@@ -61,9 +61,9 @@ def add_AwsTunnelServicer_to_server(servicer, server):
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
-            'boreal.AwsTunnel', rpc_method_handlers)
+            'boreal.v2.AwsTunnel', rpc_method_handlers)
     server.add_generic_rpc_handlers((generic_handler,))
-    server.add_registered_method_handlers('boreal.AwsTunnel', rpc_method_handlers)
+    server.add_registered_method_handlers('boreal.v2.AwsTunnel', rpc_method_handlers)
 
 
  # This class is part of an EXPERIMENTAL API.
@@ -84,7 +84,7 @@ class AwsTunnel(object):
         return grpc.experimental.stream_stream(
             request_iterator,
             target,
-            '/boreal.AwsTunnel/Accept',
+            '/boreal.v2.AwsTunnel/Accept',
             boreal_dot_rpc_dot_generated_dot_aws__tunnel__pb2.TunnelBytes.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_aws__tunnel__pb2.TunnelBytes.FromString,
             options,

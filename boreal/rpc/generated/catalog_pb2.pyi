@@ -559,7 +559,6 @@ class ClusterSpec(_message.Message):
     INCOMING_FIELD_NUMBER: _builtins.int
     INTEGRATIONS_FIELD_NUMBER: _builtins.int
     FLEET_FIELD_NUMBER: _builtins.int
-    QUOTAS_FIELD_NUMBER: _builtins.int
     uid: _builtins.str
     """Set by the control plane.
     differs between two entries of the same name
@@ -672,10 +671,6 @@ class ClusterSpec(_message.Message):
     def fleet(self) -> Global___FleetSpec:
         """of the first cluster only, whose store has the fleet's state"""
 
-    @_builtins.property
-    def quotas(self) -> Global___Quotas:
-        """fleet.quotas under its earlier name; a change of either changes both"""
-
     def __init__(
         self,
         *,
@@ -718,11 +713,10 @@ class ClusterSpec(_message.Message):
         incoming: Global___Configuration | None = ...,
         integrations: _abc.Mapping[_builtins.str, Global___IntegrationSpec] | None = ...,
         fleet: Global___FleetSpec | None = ...,
-        quotas: Global___Quotas | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["blue_green", b"blue_green", "build", b"build", "capacity", b"capacity", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "incoming", b"incoming", "origin", b"origin", "quotas", b"quotas", "upgrade", b"upgrade"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["blue_green", b"blue_green", "build", b"build", "capacity", b"capacity", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "incoming", b"incoming", "origin", b"origin", "upgrade", b"upgrade"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "aurora_defaults", b"aurora_defaults", "auto_minor_upgrade", b"auto_minor_upgrade", "backtrack_window_s", b"backtrack_window_s", "backup_retention_days", b"backup_retention_days", "blue_green", b"blue_green", "build", b"build", "capacity", b"capacity", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "engine", b"engine", "failed_builds", b"failed_builds", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "fleet_installation", b"fleet_installation", "former_majors", b"former_majors", "generation", b"generation", "green_of", b"green_of", "incoming", b"incoming", "instances", b"instances", "integrations", b"integrations", "locale", b"locale", "maintenance_window", b"maintenance_window", "major", b"major", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "pending", b"pending", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "quotas", b"quotas", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid", "upgrade", b"upgrade"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "aurora_defaults", b"aurora_defaults", "auto_minor_upgrade", b"auto_minor_upgrade", "backtrack_window_s", b"backtrack_window_s", "backup_retention_days", b"backup_retention_days", "blue_green", b"blue_green", "build", b"build", "capacity", b"capacity", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "engine", b"engine", "failed_builds", b"failed_builds", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "fleet_installation", b"fleet_installation", "former_majors", b"former_majors", "generation", b"generation", "green_of", b"green_of", "incoming", b"incoming", "instances", b"instances", "integrations", b"integrations", "locale", b"locale", "maintenance_window", b"maintenance_window", "major", b"major", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "pending", b"pending", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid", "upgrade", b"upgrade"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -35,47 +35,47 @@ class CatalogStub(object):
             channel: A grpc.Channel.
         """
         self.List = channel.unary_unary(
-                '/boreal.Catalog/List',
+                '/boreal.v2.Catalog/List',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogQuery.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogListing.FromString,
                 _registered_method=True)
         self.Watch = channel.unary_stream(
-                '/boreal.Catalog/Watch',
+                '/boreal.v2.Catalog/Watch',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogQuery.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogListing.FromString,
                 _registered_method=True)
         self.Create = channel.unary_unary(
-                '/boreal.Catalog/Create',
+                '/boreal.v2.Catalog/Create',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.ClusterSpec.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
                 _registered_method=True)
         self.Update = channel.unary_unary(
-                '/boreal.Catalog/Update',
+                '/boreal.v2.Catalog/Update',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.ClusterSpec.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
                 _registered_method=True)
         self.Delete = channel.unary_unary(
-                '/boreal.Catalog/Delete',
+                '/boreal.v2.Catalog/Delete',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.DeleteEntryRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.DeleteEntryResponse.FromString,
                 _registered_method=True)
         self.Hold = channel.unary_stream(
-                '/boreal.Catalog/Hold',
+                '/boreal.v2.Catalog/Hold',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogQuery.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
                 _registered_method=True)
         self.Upgrade = channel.unary_unary(
-                '/boreal.Catalog/Upgrade',
+                '/boreal.v2.Catalog/Upgrade',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.UpgradeRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
                 _registered_method=True)
         self.ChangeBlueGreen = channel.unary_unary(
-                '/boreal.Catalog/ChangeBlueGreen',
+                '/boreal.v2.Catalog/ChangeBlueGreen',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.BlueGreenChange.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
                 _registered_method=True)
         self.ChangeBuilds = channel.unary_unary(
-                '/boreal.Catalog/ChangeBuilds',
+                '/boreal.v2.Catalog/ChangeBuilds',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.ChangeBuildsRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogListing.FromString,
                 _registered_method=True)
@@ -208,9 +208,9 @@ def add_CatalogServicer_to_server(servicer, server):
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
-            'boreal.Catalog', rpc_method_handlers)
+            'boreal.v2.Catalog', rpc_method_handlers)
     server.add_generic_rpc_handlers((generic_handler,))
-    server.add_registered_method_handlers('boreal.Catalog', rpc_method_handlers)
+    server.add_registered_method_handlers('boreal.v2.Catalog', rpc_method_handlers)
 
 
  # This class is part of an EXPERIMENTAL API.
@@ -231,7 +231,7 @@ class Catalog(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Catalog/List',
+            '/boreal.v2.Catalog/List',
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogQuery.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogListing.FromString,
             options,
@@ -258,7 +258,7 @@ class Catalog(object):
         return grpc.experimental.unary_stream(
             request,
             target,
-            '/boreal.Catalog/Watch',
+            '/boreal.v2.Catalog/Watch',
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogQuery.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogListing.FromString,
             options,
@@ -285,7 +285,7 @@ class Catalog(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Catalog/Create',
+            '/boreal.v2.Catalog/Create',
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.ClusterSpec.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
             options,
@@ -312,7 +312,7 @@ class Catalog(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Catalog/Update',
+            '/boreal.v2.Catalog/Update',
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.ClusterSpec.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
             options,
@@ -339,7 +339,7 @@ class Catalog(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Catalog/Delete',
+            '/boreal.v2.Catalog/Delete',
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.DeleteEntryRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.DeleteEntryResponse.FromString,
             options,
@@ -366,7 +366,7 @@ class Catalog(object):
         return grpc.experimental.unary_stream(
             request,
             target,
-            '/boreal.Catalog/Hold',
+            '/boreal.v2.Catalog/Hold',
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogQuery.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
             options,
@@ -393,7 +393,7 @@ class Catalog(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Catalog/Upgrade',
+            '/boreal.v2.Catalog/Upgrade',
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.UpgradeRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
             options,
@@ -420,7 +420,7 @@ class Catalog(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Catalog/ChangeBlueGreen',
+            '/boreal.v2.Catalog/ChangeBlueGreen',
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.BlueGreenChange.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
             options,
@@ -447,7 +447,7 @@ class Catalog(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Catalog/ChangeBuilds',
+            '/boreal.v2.Catalog/ChangeBuilds',
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.ChangeBuildsRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogListing.FromString,
             options,

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!boreal/rpc/generated/common.proto\x12\x06\x62oreal\"G\n\tVolumeRef\x12\x11\n\tvolume_id\x18\x01 \x01(\t\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\x18\n\x10membership_epoch\x18\x03 \x01(\x04\"\x83\x01\n\x05\x45rror\x12\x0c\n\x04\x63ode\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\t\x12+\n\x07\x64\x65tails\x18\x03 \x03(\x0b\x32\x1a.boreal.Error.DetailsEntry\x1a.\n\x0c\x44\x65tailsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\".\n\nEpochStart\x12\r\n\x05\x65poch\x18\x01 \x01(\x04\x12\x11\n\tstart_lsn\x18\x02 \x01(\x04\"T\n\x0cRelationFork\x12\x12\n\ntablespace\x18\x01 \x01(\r\x12\x10\n\x08\x64\x61tabase\x18\x02 \x01(\r\x12\x10\n\x08relation\x18\x03 \x01(\r\x12\x0c\n\x04\x66ork\x18\x04 \x01(\rb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!boreal/rpc/generated/common.proto\x12\tboreal.v2\"G\n\tVolumeRef\x12\x11\n\tvolume_id\x18\x01 \x01(\t\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\x18\n\x10membership_epoch\x18\x03 \x01(\x04\"\x86\x01\n\x05\x45rror\x12\x0c\n\x04\x63ode\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\t\x12.\n\x07\x64\x65tails\x18\x03 \x03(\x0b\x32\x1d.boreal.v2.Error.DetailsEntry\x1a.\n\x0c\x44\x65tailsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\".\n\nEpochStart\x12\r\n\x05\x65poch\x18\x01 \x01(\x04\x12\x11\n\tstart_lsn\x18\x02 \x01(\x04\"T\n\x0cRelationFork\x12\x12\n\ntablespace\x18\x01 \x01(\r\x12\x10\n\x08\x64\x61tabase\x18\x02 \x01(\r\x12\x10\n\x08relation\x18\x03 \x01(\r\x12\x0c\n\x04\x66ork\x18\x04 \x01(\rb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,14 +33,14 @@ if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_ERROR_DETAILSENTRY']._loaded_options = None
   _globals['_ERROR_DETAILSENTRY']._serialized_options = b'8\001'
-  _globals['_VOLUMEREF']._serialized_start=45
-  _globals['_VOLUMEREF']._serialized_end=116
-  _globals['_ERROR']._serialized_start=119
-  _globals['_ERROR']._serialized_end=250
-  _globals['_ERROR_DETAILSENTRY']._serialized_start=204
-  _globals['_ERROR_DETAILSENTRY']._serialized_end=250
-  _globals['_EPOCHSTART']._serialized_start=252
-  _globals['_EPOCHSTART']._serialized_end=298
-  _globals['_RELATIONFORK']._serialized_start=300
-  _globals['_RELATIONFORK']._serialized_end=384
+  _globals['_VOLUMEREF']._serialized_start=48
+  _globals['_VOLUMEREF']._serialized_end=119
+  _globals['_ERROR']._serialized_start=122
+  _globals['_ERROR']._serialized_end=256
+  _globals['_ERROR_DETAILSENTRY']._serialized_start=210
+  _globals['_ERROR_DETAILSENTRY']._serialized_end=256
+  _globals['_EPOCHSTART']._serialized_start=258
+  _globals['_EPOCHSTART']._serialized_end=304
+  _globals['_RELATIONFORK']._serialized_start=306
+  _globals['_RELATIONFORK']._serialized_end=390
 # @@protoc_insertion_point(module_scope)

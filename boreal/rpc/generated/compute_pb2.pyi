@@ -561,25 +561,21 @@ class ImportChannel(_message.Message):
     STATE_FIELD_NUMBER: _builtins.int
     PROBLEM_FIELD_NUMBER: _builtins.int
     HAZARD_FIELD_NUMBER: _builtins.int
-    KNOWS_AUTHORITIES_FIELD_NUMBER: _builtins.int
     state: Global___ImportChannel.State.ValueType
     problem: _builtins.str
     """why the writer could not resume it"""
     hazard: _builtins.str
     """the last statement since it was resumed whose result may differ here"""
-    knows_authorities: _builtins.bool
-    """false from a release that ignores `ImportSource.authorities`"""
     def __init__(
         self,
         *,
         state: Global___ImportChannel.State.ValueType = ...,
         problem: _builtins.str = ...,
         hazard: _builtins.str = ...,
-        knows_authorities: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["hazard", b"hazard", "knows_authorities", b"knows_authorities", "problem", b"problem", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["hazard", b"hazard", "problem", b"problem", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

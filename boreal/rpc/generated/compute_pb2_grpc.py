@@ -35,67 +35,67 @@ class ComputeStub(object):
             channel: A grpc.Channel.
         """
         self.GetStatus = channel.unary_unary(
-                '/boreal.Compute/GetStatus',
+                '/boreal.v2.Compute/GetStatus',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.GetComputeStatusRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.ComputeStatus.FromString,
                 _registered_method=True)
         self.Follow = channel.stream_stream(
-                '/boreal.Compute/Follow',
+                '/boreal.v2.Compute/Follow',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.FollowerReport.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.LogPiece.FromString,
                 _registered_method=True)
         self.Replicate = channel.stream_stream(
-                '/boreal.Compute/Replicate',
+                '/boreal.v2.Compute/Replicate',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.ReplicateReport.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.ReplicatePiece.FromString,
                 _registered_method=True)
         self.TakeBundle = channel.unary_unary(
-                '/boreal.Compute/TakeBundle',
+                '/boreal.v2.Compute/TakeBundle',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.TakeBundleRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.TakeBundleResponse.FromString,
                 _registered_method=True)
         self.Verify = channel.unary_stream(
-                '/boreal.Compute/Verify',
+                '/boreal.v2.Compute/Verify',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.VerifyRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.VerifyEvent.FromString,
                 _registered_method=True)
         self.DescribeSettings = channel.unary_unary(
-                '/boreal.Compute/DescribeSettings',
+                '/boreal.v2.Compute/DescribeSettings',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.DescribeSettingsRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.DescribeSettingsResponse.FromString,
                 _registered_method=True)
         self.ListHotPages = channel.unary_unary(
-                '/boreal.Compute/ListHotPages',
+                '/boreal.v2.Compute/ListHotPages',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.ListHotPagesRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.ListHotPagesResponse.FromString,
                 _registered_method=True)
         self.GetActivity = channel.unary_unary(
-                '/boreal.Compute/GetActivity',
+                '/boreal.v2.Compute/GetActivity',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.GetActivityRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.Activity.FromString,
                 _registered_method=True)
         self.PreparePause = channel.stream_stream(
-                '/boreal.Compute/PreparePause',
+                '/boreal.v2.Compute/PreparePause',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.Activity.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.PreparePauseResponse.FromString,
                 _registered_method=True)
         self.ControlImport = channel.unary_unary(
-                '/boreal.Compute/ControlImport',
+                '/boreal.v2.Compute/ControlImport',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.ControlImportRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.ImportChannel.FromString,
                 _registered_method=True)
         self.GrantIntegration = channel.unary_unary(
-                '/boreal.Compute/GrantIntegration',
+                '/boreal.v2.Compute/GrantIntegration',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.GrantIntegrationRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.IntegrationLogin.FromString,
                 _registered_method=True)
         self.CheckUpgrade = channel.unary_unary(
-                '/boreal.Compute/CheckUpgrade',
+                '/boreal.v2.Compute/CheckUpgrade',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.CheckUpgradeRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.CheckUpgradeResponse.FromString,
                 _registered_method=True)
         self.ControlBlueGreen = channel.unary_unary(
-                '/boreal.Compute/ControlBlueGreen',
+                '/boreal.v2.Compute/ControlBlueGreen',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.BlueGreenRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.BlueGreenResponse.FromString,
                 _registered_method=True)
@@ -282,9 +282,9 @@ def add_ComputeServicer_to_server(servicer, server):
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
-            'boreal.Compute', rpc_method_handlers)
+            'boreal.v2.Compute', rpc_method_handlers)
     server.add_generic_rpc_handlers((generic_handler,))
-    server.add_registered_method_handlers('boreal.Compute', rpc_method_handlers)
+    server.add_registered_method_handlers('boreal.v2.Compute', rpc_method_handlers)
 
 
  # This class is part of an EXPERIMENTAL API.
@@ -305,7 +305,7 @@ class Compute(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Compute/GetStatus',
+            '/boreal.v2.Compute/GetStatus',
             boreal_dot_rpc_dot_generated_dot_compute__pb2.GetComputeStatusRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_compute__pb2.ComputeStatus.FromString,
             options,
@@ -332,7 +332,7 @@ class Compute(object):
         return grpc.experimental.stream_stream(
             request_iterator,
             target,
-            '/boreal.Compute/Follow',
+            '/boreal.v2.Compute/Follow',
             boreal_dot_rpc_dot_generated_dot_compute__pb2.FollowerReport.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_compute__pb2.LogPiece.FromString,
             options,
@@ -359,7 +359,7 @@ class Compute(object):
         return grpc.experimental.stream_stream(
             request_iterator,
             target,
-            '/boreal.Compute/Replicate',
+            '/boreal.v2.Compute/Replicate',
             boreal_dot_rpc_dot_generated_dot_compute__pb2.ReplicateReport.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_compute__pb2.ReplicatePiece.FromString,
             options,
@@ -386,7 +386,7 @@ class Compute(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Compute/TakeBundle',
+            '/boreal.v2.Compute/TakeBundle',
             boreal_dot_rpc_dot_generated_dot_compute__pb2.TakeBundleRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_compute__pb2.TakeBundleResponse.FromString,
             options,
@@ -413,7 +413,7 @@ class Compute(object):
         return grpc.experimental.unary_stream(
             request,
             target,
-            '/boreal.Compute/Verify',
+            '/boreal.v2.Compute/Verify',
             boreal_dot_rpc_dot_generated_dot_compute__pb2.VerifyRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_compute__pb2.VerifyEvent.FromString,
             options,
@@ -440,7 +440,7 @@ class Compute(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Compute/DescribeSettings',
+            '/boreal.v2.Compute/DescribeSettings',
             boreal_dot_rpc_dot_generated_dot_compute__pb2.DescribeSettingsRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_compute__pb2.DescribeSettingsResponse.FromString,
             options,
@@ -467,7 +467,7 @@ class Compute(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Compute/ListHotPages',
+            '/boreal.v2.Compute/ListHotPages',
             boreal_dot_rpc_dot_generated_dot_compute__pb2.ListHotPagesRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_compute__pb2.ListHotPagesResponse.FromString,
             options,
@@ -494,7 +494,7 @@ class Compute(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Compute/GetActivity',
+            '/boreal.v2.Compute/GetActivity',
             boreal_dot_rpc_dot_generated_dot_compute__pb2.GetActivityRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_compute__pb2.Activity.FromString,
             options,
@@ -521,7 +521,7 @@ class Compute(object):
         return grpc.experimental.stream_stream(
             request_iterator,
             target,
-            '/boreal.Compute/PreparePause',
+            '/boreal.v2.Compute/PreparePause',
             boreal_dot_rpc_dot_generated_dot_compute__pb2.Activity.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_compute__pb2.PreparePauseResponse.FromString,
             options,
@@ -548,7 +548,7 @@ class Compute(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Compute/ControlImport',
+            '/boreal.v2.Compute/ControlImport',
             boreal_dot_rpc_dot_generated_dot_compute__pb2.ControlImportRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_compute__pb2.ImportChannel.FromString,
             options,
@@ -575,7 +575,7 @@ class Compute(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Compute/GrantIntegration',
+            '/boreal.v2.Compute/GrantIntegration',
             boreal_dot_rpc_dot_generated_dot_compute__pb2.GrantIntegrationRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_compute__pb2.IntegrationLogin.FromString,
             options,
@@ -602,7 +602,7 @@ class Compute(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Compute/CheckUpgrade',
+            '/boreal.v2.Compute/CheckUpgrade',
             boreal_dot_rpc_dot_generated_dot_compute__pb2.CheckUpgradeRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_compute__pb2.CheckUpgradeResponse.FromString,
             options,
@@ -629,7 +629,7 @@ class Compute(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Compute/ControlBlueGreen',
+            '/boreal.v2.Compute/ControlBlueGreen',
             boreal_dot_rpc_dot_generated_dot_compute__pb2.BlueGreenRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_compute__pb2.BlueGreenResponse.FromString,
             options,

@@ -77,7 +77,7 @@ class StorageNode(_message.Message):
     zone: _builtins.str
     """a, b, c"""
     id: _builtins.str
-    """random, kept in its directory; empty from an earlier release"""
+    """random, kept in its directory"""
     since_epoch: _builtins.int
     """In a list of a volume's members: GroupMember.since_epoch. The highest is the list's epoch."""
     @_builtins.property
@@ -221,7 +221,7 @@ class StorageHeartbeatRequest(_message.Message):
 
     @_builtins.property
     def catalog(self) -> _recovery_pb2.CatalogManifest:
-        """of its copy; in every full report, except of an earlier release"""
+        """of its copy; in every full report"""
 
     def __init__(
         self,
@@ -420,7 +420,6 @@ class ReplicatorHeartbeatRequest(_message.Message):
     AUTHORITY_FIELD_NUMBER: _builtins.int
     HAS_MASTER_KEY_FIELD_NUMBER: _builtins.int
     MEMBERSHIP_EPOCHS_FIELD_NUMBER: _builtins.int
-    FOLLOWS_MEMBERSHIP_FIELD_NUMBER: _builtins.int
     incarnation: _builtins.str
     address: _builtins.str
     """of its Replicator service"""
@@ -435,8 +434,6 @@ class ReplicatorHeartbeatRequest(_message.Message):
     authority: _builtins.bytes
     """the fleet's ca.crt"""
     has_master_key: _builtins.bool
-    follows_membership: _builtins.bool
-    """as in ComputeHeartbeatRequest"""
     @_builtins.property
     def backups(self) -> _containers.RepeatedCompositeFieldContainer[_replicator_pb2.BackupReport]: ...
     @_builtins.property
@@ -463,11 +460,10 @@ class ReplicatorHeartbeatRequest(_message.Message):
         authority: _builtins.bytes = ...,
         has_master_key: _builtins.bool = ...,
         membership_epochs: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
-        follows_membership: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "archive_url", b"archive_url", "authority", b"authority", "backups", b"backups", "follows_membership", b"follows_membership", "global_members", b"global_members", "has_master_key", b"has_master_key", "incarnation", b"incarnation", "known_version", b"known_version", "membership_epochs", b"membership_epochs", "pid", b"pid", "region_address", b"region_address", "replicas", b"replicas", "wait_ms", b"wait_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "archive_url", b"archive_url", "authority", b"authority", "backups", b"backups", "global_members", b"global_members", "has_master_key", b"has_master_key", "incarnation", b"incarnation", "known_version", b"known_version", "membership_epochs", b"membership_epochs", "pid", b"pid", "region_address", b"region_address", "replicas", b"replicas", "wait_ms", b"wait_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -790,7 +786,6 @@ class ComputeHeartbeatRequest(_message.Message):
     CLUSTER_FIELD_NUMBER: _builtins.int
     ENGINE_FIELD_NUMBER: _builtins.int
     REST_MS_FIELD_NUMBER: _builtins.int
-    FOLLOWS_MEMBERSHIP_FIELD_NUMBER: _builtins.int
     BUILDS_FIELD_NUMBER: _builtins.int
     address: _builtins.str
     """of the agent's Compute service"""
@@ -803,8 +798,6 @@ class ComputeHeartbeatRequest(_message.Message):
     """empty: postgres. BadUsage, and no order, unless it is the cluster's"""
     rest_ms: _builtins.int
     """the next heartbeat comes this much later than usual: an idle reader's"""
-    follows_membership: _builtins.bool
-    """false from an earlier release: no member is replaced meanwhile"""
     @_builtins.property
     def status(self) -> _compute_pb2.ComputeStatus: ...
     @_builtins.property
@@ -827,12 +820,11 @@ class ComputeHeartbeatRequest(_message.Message):
         cluster: _builtins.str = ...,
         engine: _builtins.str = ...,
         rest_ms: _builtins.int = ...,
-        follows_membership: _builtins.bool = ...,
         builds: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["known", b"known", "status", b"status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "builds", b"builds", "cluster", b"cluster", "engine", b"engine", "follows_membership", b"follows_membership", "known", b"known", "pid", b"pid", "postgres_port", b"postgres_port", "rest_ms", b"rest_ms", "status", b"status", "wait_ms", b"wait_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "builds", b"builds", "cluster", b"cluster", "engine", b"engine", "known", b"known", "pid", b"pid", "postgres_port", b"postgres_port", "rest_ms", b"rest_ms", "status", b"status", "wait_ms", b"wait_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1322,7 +1314,7 @@ class ClusterStatus(_message.Message):
     backtrack_window_s: _builtins.int
     """likewise"""
     version: _builtins.str
-    """of Boreal on this control plane; empty before 1.0.0"""
+    """of Boreal on this control plane"""
     aws_records_problem: _builtins.str
     """the fleet's last AwsRecordsReport.problem"""
     @_builtins.property
@@ -1624,109 +1616,6 @@ class BacktrackResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___BacktrackResponse: _TypeAlias = BacktrackResponse  # noqa: Y015
-
-@_typing.final
-class CreateClusterRequest(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    NAME_FIELD_NUMBER: _builtins.int
-    SOURCE_FIELD_NUMBER: _builtins.int
-    LSN_FIELD_NUMBER: _builtins.int
-    UNIX_US_FIELD_NUMBER: _builtins.int
-    SNAPSHOT_FIELD_NUMBER: _builtins.int
-    EMPTY_FIELD_NUMBER: _builtins.int
-    OWNER_FIELD_NUMBER: _builtins.int
-    ENGINE_FIELD_NUMBER: _builtins.int
-    name: _builtins.str
-    source: _builtins.str
-    """the cluster whose state it is"""
-    lsn: _builtins.int
-    """one of the two; neither: its present one"""
-    unix_us: _builtins.int
-    snapshot: _builtins.bool
-    """it is to stay as it is: no instance ever serves it"""
-    empty: _builtins.bool
-    """a new database, which its first instance makes; then none of 2 to 5"""
-    owner: _builtins.str
-    """ClusterSpec.owner; up to 200 characters"""
-    engine: _builtins.str
-    """ClusterSpec.engine"""
-    def __init__(
-        self,
-        *,
-        name: _builtins.str = ...,
-        source: _builtins.str = ...,
-        lsn: _builtins.int = ...,
-        unix_us: _builtins.int = ...,
-        snapshot: _builtins.bool = ...,
-        empty: _builtins.bool = ...,
-        owner: _builtins.str = ...,
-        engine: _builtins.str = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["empty", b"empty", "engine", b"engine", "lsn", b"lsn", "name", b"name", "owner", b"owner", "snapshot", b"snapshot", "source", b"source", "unix_us", b"unix_us"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___CreateClusterRequest: _TypeAlias = CreateClusterRequest  # noqa: Y015
-
-@_typing.final
-class CreateClusterResponse(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    VOLUME_ID_FIELD_NUMBER: _builtins.int
-    LSN_FIELD_NUMBER: _builtins.int
-    volume_id: _builtins.str
-    """none yet of an empty one"""
-    lsn: _builtins.int
-    def __init__(
-        self,
-        *,
-        volume_id: _builtins.str = ...,
-        lsn: _builtins.int = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["lsn", b"lsn", "volume_id", b"volume_id"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___CreateClusterResponse: _TypeAlias = CreateClusterResponse  # noqa: Y015
-
-@_typing.final
-class DropClusterRequest(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    NAME_FIELD_NUMBER: _builtins.int
-    name: _builtins.str
-    def __init__(
-        self,
-        *,
-        name: _builtins.str = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___DropClusterRequest: _TypeAlias = DropClusterRequest  # noqa: Y015
-
-@_typing.final
-class DropClusterResponse(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    def __init__(
-        self,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___DropClusterResponse: _TypeAlias = DropClusterResponse  # noqa: Y015
 
 @_typing.final
 class ListClustersRequest(_message.Message):

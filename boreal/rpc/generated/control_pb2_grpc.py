@@ -36,92 +36,82 @@ class ControlStub(object):
             channel: A grpc.Channel.
         """
         self.StorageHeartbeat = channel.unary_unary(
-                '/boreal.Control/StorageHeartbeat',
+                '/boreal.v2.Control/StorageHeartbeat',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.StorageHeartbeatRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.StorageHeartbeatResponse.FromString,
                 _registered_method=True)
         self.ComputeHeartbeat = channel.unary_unary(
-                '/boreal.Control/ComputeHeartbeat',
+                '/boreal.v2.Control/ComputeHeartbeat',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.ComputeHeartbeatRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.ComputeHeartbeatResponse.FromString,
                 _registered_method=True)
         self.ReplicatorHeartbeat = channel.unary_unary(
-                '/boreal.Control/ReplicatorHeartbeat',
+                '/boreal.v2.Control/ReplicatorHeartbeat',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.ReplicatorHeartbeatRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.ReplicatorHeartbeatResponse.FromString,
                 _registered_method=True)
         self.ReportAwsRecords = channel.unary_unary(
-                '/boreal.Control/ReportAwsRecords',
+                '/boreal.v2.Control/ReportAwsRecords',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.AwsRecordsReport.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.AwsRecordsReportResponse.FromString,
                 _registered_method=True)
         self.RegionMessage = channel.unary_unary(
-                '/boreal.Control/RegionMessage',
+                '/boreal.v2.Control/RegionMessage',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.FromString,
                 _registered_method=True)
         self.VolumeCreated = channel.unary_unary(
-                '/boreal.Control/VolumeCreated',
+                '/boreal.v2.Control/VolumeCreated',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.VolumeCreatedRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.VolumeCreatedResponse.FromString,
                 _registered_method=True)
         self.ReportStartFailure = channel.unary_unary(
-                '/boreal.Control/ReportStartFailure',
+                '/boreal.v2.Control/ReportStartFailure',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.StartFailureReport.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.StartFailureReportResponse.FromString,
                 _registered_method=True)
         self.Promote = channel.unary_unary(
-                '/boreal.Control/Promote',
+                '/boreal.v2.Control/Promote',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.PromoteRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.PromoteResponse.FromString,
                 _registered_method=True)
         self.GetStatus = channel.unary_unary(
-                '/boreal.Control/GetStatus',
+                '/boreal.v2.Control/GetStatus',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.GetClusterStatusRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.ClusterStatus.FromString,
                 _registered_method=True)
         self.WatchRouting = channel.unary_stream(
-                '/boreal.Control/WatchRouting',
+                '/boreal.v2.Control/WatchRouting',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.WatchRoutingRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.Routing.FromString,
                 _registered_method=True)
         self.Failover = channel.unary_unary(
-                '/boreal.Control/Failover',
+                '/boreal.v2.Control/Failover',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.FailoverRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.FailoverResponse.FromString,
                 _registered_method=True)
         self.RemoveInstance = channel.unary_unary(
-                '/boreal.Control/RemoveInstance',
+                '/boreal.v2.Control/RemoveInstance',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.RemoveInstanceRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.RemoveInstanceResponse.FromString,
                 _registered_method=True)
         self.ListEvents = channel.unary_unary(
-                '/boreal.Control/ListEvents',
+                '/boreal.v2.Control/ListEvents',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.ListEventsRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.ListEventsResponse.FromString,
                 _registered_method=True)
         self.Backtrack = channel.unary_unary(
-                '/boreal.Control/Backtrack',
+                '/boreal.v2.Control/Backtrack',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.BacktrackRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.BacktrackResponse.FromString,
                 _registered_method=True)
-        self.CreateCluster = channel.unary_unary(
-                '/boreal.Control/CreateCluster',
-                request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.CreateClusterRequest.SerializeToString,
-                response_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.CreateClusterResponse.FromString,
-                _registered_method=True)
-        self.DropCluster = channel.unary_unary(
-                '/boreal.Control/DropCluster',
-                request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.DropClusterRequest.SerializeToString,
-                response_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.DropClusterResponse.FromString,
-                _registered_method=True)
         self.ListClusters = channel.unary_unary(
-                '/boreal.Control/ListClusters',
+                '/boreal.v2.Control/ListClusters',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.ListClustersRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.ListClustersResponse.FromString,
                 _registered_method=True)
         self.ChangeSettings = channel.unary_unary(
-                '/boreal.Control/ChangeSettings',
+                '/boreal.v2.Control/ChangeSettings',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.ChangeSettingsRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.ChangeSettingsResponse.FromString,
                 _registered_method=True)
@@ -241,23 +231,6 @@ class ControlServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def CreateCluster(self, request, context):
-        """Catalog.Create of a cluster without instances. Unless it is `empty`, it has its volume when
-        this answers. BadUsage: the name is taken or no name, there
-        is no such state.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
-    def DropCluster(self, request, context):
-        """Catalog.Delete of a cluster whose instances are stopped; answers once it is gone. Volumes that
-        clones depend on stay. BadUsage: there is none, it is the first, or an instance of it is alive.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
     def ListClusters(self, request, context):
         """Every cluster, the first one first.
         """
@@ -346,16 +319,6 @@ def add_ControlServicer_to_server(servicer, server):
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.BacktrackRequest.FromString,
                     response_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.BacktrackResponse.SerializeToString,
             ),
-            'CreateCluster': grpc.unary_unary_rpc_method_handler(
-                    servicer.CreateCluster,
-                    request_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.CreateClusterRequest.FromString,
-                    response_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.CreateClusterResponse.SerializeToString,
-            ),
-            'DropCluster': grpc.unary_unary_rpc_method_handler(
-                    servicer.DropCluster,
-                    request_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.DropClusterRequest.FromString,
-                    response_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.DropClusterResponse.SerializeToString,
-            ),
             'ListClusters': grpc.unary_unary_rpc_method_handler(
                     servicer.ListClusters,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.ListClustersRequest.FromString,
@@ -368,9 +331,9 @@ def add_ControlServicer_to_server(servicer, server):
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
-            'boreal.Control', rpc_method_handlers)
+            'boreal.v2.Control', rpc_method_handlers)
     server.add_generic_rpc_handlers((generic_handler,))
-    server.add_registered_method_handlers('boreal.Control', rpc_method_handlers)
+    server.add_registered_method_handlers('boreal.v2.Control', rpc_method_handlers)
 
 
  # This class is part of an EXPERIMENTAL API.
@@ -391,7 +354,7 @@ class Control(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Control/StorageHeartbeat',
+            '/boreal.v2.Control/StorageHeartbeat',
             boreal_dot_rpc_dot_generated_dot_control__pb2.StorageHeartbeatRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_control__pb2.StorageHeartbeatResponse.FromString,
             options,
@@ -418,7 +381,7 @@ class Control(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Control/ComputeHeartbeat',
+            '/boreal.v2.Control/ComputeHeartbeat',
             boreal_dot_rpc_dot_generated_dot_control__pb2.ComputeHeartbeatRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_control__pb2.ComputeHeartbeatResponse.FromString,
             options,
@@ -445,7 +408,7 @@ class Control(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Control/ReplicatorHeartbeat',
+            '/boreal.v2.Control/ReplicatorHeartbeat',
             boreal_dot_rpc_dot_generated_dot_control__pb2.ReplicatorHeartbeatRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_control__pb2.ReplicatorHeartbeatResponse.FromString,
             options,
@@ -472,7 +435,7 @@ class Control(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Control/ReportAwsRecords',
+            '/boreal.v2.Control/ReportAwsRecords',
             boreal_dot_rpc_dot_generated_dot_control__pb2.AwsRecordsReport.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_control__pb2.AwsRecordsReportResponse.FromString,
             options,
@@ -499,7 +462,7 @@ class Control(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Control/RegionMessage',
+            '/boreal.v2.Control/RegionMessage',
             boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.FromString,
             options,
@@ -526,7 +489,7 @@ class Control(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Control/VolumeCreated',
+            '/boreal.v2.Control/VolumeCreated',
             boreal_dot_rpc_dot_generated_dot_control__pb2.VolumeCreatedRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_control__pb2.VolumeCreatedResponse.FromString,
             options,
@@ -553,7 +516,7 @@ class Control(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Control/ReportStartFailure',
+            '/boreal.v2.Control/ReportStartFailure',
             boreal_dot_rpc_dot_generated_dot_control__pb2.StartFailureReport.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_control__pb2.StartFailureReportResponse.FromString,
             options,
@@ -580,7 +543,7 @@ class Control(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Control/Promote',
+            '/boreal.v2.Control/Promote',
             boreal_dot_rpc_dot_generated_dot_control__pb2.PromoteRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_control__pb2.PromoteResponse.FromString,
             options,
@@ -607,7 +570,7 @@ class Control(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Control/GetStatus',
+            '/boreal.v2.Control/GetStatus',
             boreal_dot_rpc_dot_generated_dot_control__pb2.GetClusterStatusRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_control__pb2.ClusterStatus.FromString,
             options,
@@ -634,7 +597,7 @@ class Control(object):
         return grpc.experimental.unary_stream(
             request,
             target,
-            '/boreal.Control/WatchRouting',
+            '/boreal.v2.Control/WatchRouting',
             boreal_dot_rpc_dot_generated_dot_control__pb2.WatchRoutingRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_control__pb2.Routing.FromString,
             options,
@@ -661,7 +624,7 @@ class Control(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Control/Failover',
+            '/boreal.v2.Control/Failover',
             boreal_dot_rpc_dot_generated_dot_control__pb2.FailoverRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_control__pb2.FailoverResponse.FromString,
             options,
@@ -688,7 +651,7 @@ class Control(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Control/RemoveInstance',
+            '/boreal.v2.Control/RemoveInstance',
             boreal_dot_rpc_dot_generated_dot_control__pb2.RemoveInstanceRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_control__pb2.RemoveInstanceResponse.FromString,
             options,
@@ -715,7 +678,7 @@ class Control(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Control/ListEvents',
+            '/boreal.v2.Control/ListEvents',
             boreal_dot_rpc_dot_generated_dot_control__pb2.ListEventsRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_control__pb2.ListEventsResponse.FromString,
             options,
@@ -742,63 +705,9 @@ class Control(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Control/Backtrack',
+            '/boreal.v2.Control/Backtrack',
             boreal_dot_rpc_dot_generated_dot_control__pb2.BacktrackRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_control__pb2.BacktrackResponse.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def CreateCluster(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_unary(
-            request,
-            target,
-            '/boreal.Control/CreateCluster',
-            boreal_dot_rpc_dot_generated_dot_control__pb2.CreateClusterRequest.SerializeToString,
-            boreal_dot_rpc_dot_generated_dot_control__pb2.CreateClusterResponse.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def DropCluster(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_unary(
-            request,
-            target,
-            '/boreal.Control/DropCluster',
-            boreal_dot_rpc_dot_generated_dot_control__pb2.DropClusterRequest.SerializeToString,
-            boreal_dot_rpc_dot_generated_dot_control__pb2.DropClusterResponse.FromString,
             options,
             channel_credentials,
             insecure,
@@ -823,7 +732,7 @@ class Control(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Control/ListClusters',
+            '/boreal.v2.Control/ListClusters',
             boreal_dot_rpc_dot_generated_dot_control__pb2.ListClustersRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_control__pb2.ListClustersResponse.FromString,
             options,
@@ -850,7 +759,7 @@ class Control(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Control/ChangeSettings',
+            '/boreal.v2.Control/ChangeSettings',
             boreal_dot_rpc_dot_generated_dot_control__pb2.ChangeSettingsRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_control__pb2.ChangeSettingsResponse.FromString,
             options,

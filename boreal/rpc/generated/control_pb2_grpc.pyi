@@ -86,15 +86,6 @@ class ControlStub:
     state, or nothing to undo; NotNow: a failover or another backtrack is under way. The cluster then
     stays as it is.
     """
-    CreateCluster: _grpc.UnaryUnaryMultiCallable[_control_pb2.CreateClusterRequest, _control_pb2.CreateClusterResponse]
-    """Catalog.Create of a cluster without instances. Unless it is `empty`, it has its volume when
-    this answers. BadUsage: the name is taken or no name, there
-    is no such state.
-    """
-    DropCluster: _grpc.UnaryUnaryMultiCallable[_control_pb2.DropClusterRequest, _control_pb2.DropClusterResponse]
-    """Catalog.Delete of a cluster whose instances are stopped; answers once it is gone. Volumes that
-    clones depend on stay. BadUsage: there is none, it is the first, or an instance of it is alive.
-    """
     ListClusters: _grpc.UnaryUnaryMultiCallable[_control_pb2.ListClustersRequest, _control_pb2.ListClustersResponse]
     """Every cluster, the first one first."""
     ChangeSettings: _grpc.UnaryUnaryMultiCallable[_control_pb2.ChangeSettingsRequest, _control_pb2.ChangeSettingsResponse]
@@ -153,15 +144,6 @@ class ControlAsyncStub(ControlStub):
     as that state, and moves the cluster there. Answers once SQL is served. BadUsage: there is no such
     state, or nothing to undo; NotNow: a failover or another backtrack is under way. The cluster then
     stays as it is.
-    """
-    CreateCluster: _aio.UnaryUnaryMultiCallable[_control_pb2.CreateClusterRequest, _control_pb2.CreateClusterResponse]  # type: ignore[assignment]
-    """Catalog.Create of a cluster without instances. Unless it is `empty`, it has its volume when
-    this answers. BadUsage: the name is taken or no name, there
-    is no such state.
-    """
-    DropCluster: _aio.UnaryUnaryMultiCallable[_control_pb2.DropClusterRequest, _control_pb2.DropClusterResponse]  # type: ignore[assignment]
-    """Catalog.Delete of a cluster whose instances are stopped; answers once it is gone. Volumes that
-    clones depend on stay. BadUsage: there is none, it is the first, or an instance of it is alive.
     """
     ListClusters: _aio.UnaryUnaryMultiCallable[_control_pb2.ListClustersRequest, _control_pb2.ListClustersResponse]  # type: ignore[assignment]
     """Every cluster, the first one first."""
@@ -302,27 +284,6 @@ class ControlServicer(metaclass=_abc_1.ABCMeta):
         as that state, and moves the cluster there. Answers once SQL is served. BadUsage: there is no such
         state, or nothing to undo; NotNow: a failover or another backtrack is under way. The cluster then
         stays as it is.
-        """
-
-    @_abc_1.abstractmethod
-    def CreateCluster(
-        self,
-        request: _control_pb2.CreateClusterRequest,
-        context: _ServicerContext,
-    ) -> _typing.Union[_control_pb2.CreateClusterResponse, _abc.Awaitable[_control_pb2.CreateClusterResponse]]:
-        """Catalog.Create of a cluster without instances. Unless it is `empty`, it has its volume when
-        this answers. BadUsage: the name is taken or no name, there
-        is no such state.
-        """
-
-    @_abc_1.abstractmethod
-    def DropCluster(
-        self,
-        request: _control_pb2.DropClusterRequest,
-        context: _ServicerContext,
-    ) -> _typing.Union[_control_pb2.DropClusterResponse, _abc.Awaitable[_control_pb2.DropClusterResponse]]:
-        """Catalog.Delete of a cluster whose instances are stopped; answers once it is gone. Volumes that
-        clones depend on stay. BadUsage: there is none, it is the first, or an instance of it is alive.
         """
 
     @_abc_1.abstractmethod

@@ -25,19 +25,19 @@ _sym_db = _symbol_database.Default()
 from boreal.rpc.generated import compute_pb2 as boreal_dot_rpc_dot_generated_dot_compute__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n&boreal/rpc/generated/diagnostics.proto\x12\x06\x62oreal\x1a\"boreal/rpc/generated/compute.proto\"b\n\x15VerifyInstanceRequest\x12\x0f\n\x07\x63luster\x18\x01 \x01(\t\x12\x10\n\x08instance\x18\x02 \x01(\t\x12&\n\x07request\x18\x03 \x01(\x0b\x32\x15.boreal.VerifyRequest\"T\n\x11ProcessLogRequest\x12\x0f\n\x07\x63luster\x18\x01 \x01(\t\x12\x0f\n\x07process\x18\x02 \x01(\t\x12\r\n\x05lines\x18\x03 \x01(\r\x12\x0e\n\x06\x66ollow\x18\x04 \x01(\x08\"\x1f\n\x0fProcessLogPiece\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\x32\x9d\x01\n\x0b\x44iagnostics\x12\x46\n\x0eVerifyInstance\x12\x1d.boreal.VerifyInstanceRequest\x1a\x13.boreal.VerifyEvent0\x01\x12\x46\n\x0eReadProcessLog\x12\x19.boreal.ProcessLogRequest\x1a\x17.boreal.ProcessLogPiece0\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n&boreal/rpc/generated/diagnostics.proto\x12\tboreal.v2\x1a\"boreal/rpc/generated/compute.proto\"e\n\x15VerifyInstanceRequest\x12\x0f\n\x07\x63luster\x18\x01 \x01(\t\x12\x10\n\x08instance\x18\x02 \x01(\t\x12)\n\x07request\x18\x03 \x01(\x0b\x32\x18.boreal.v2.VerifyRequest\"T\n\x11ProcessLogRequest\x12\x0f\n\x07\x63luster\x18\x01 \x01(\t\x12\x0f\n\x07process\x18\x02 \x01(\t\x12\r\n\x05lines\x18\x03 \x01(\r\x12\x0e\n\x06\x66ollow\x18\x04 \x01(\x08\"\x1f\n\x0fProcessLogPiece\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\x32\xa9\x01\n\x0b\x44iagnostics\x12L\n\x0eVerifyInstance\x12 .boreal.v2.VerifyInstanceRequest\x1a\x16.boreal.v2.VerifyEvent0\x01\x12L\n\x0eReadProcessLog\x12\x1c.boreal.v2.ProcessLogRequest\x1a\x1a.boreal.v2.ProcessLogPiece0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'boreal.rpc.generated.diagnostics_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_VERIFYINSTANCEREQUEST']._serialized_start=86
-  _globals['_VERIFYINSTANCEREQUEST']._serialized_end=184
-  _globals['_PROCESSLOGREQUEST']._serialized_start=186
-  _globals['_PROCESSLOGREQUEST']._serialized_end=270
-  _globals['_PROCESSLOGPIECE']._serialized_start=272
-  _globals['_PROCESSLOGPIECE']._serialized_end=303
-  _globals['_DIAGNOSTICS']._serialized_start=306
-  _globals['_DIAGNOSTICS']._serialized_end=463
+  _globals['_VERIFYINSTANCEREQUEST']._serialized_start=89
+  _globals['_VERIFYINSTANCEREQUEST']._serialized_end=190
+  _globals['_PROCESSLOGREQUEST']._serialized_start=192
+  _globals['_PROCESSLOGREQUEST']._serialized_end=276
+  _globals['_PROCESSLOGPIECE']._serialized_start=278
+  _globals['_PROCESSLOGPIECE']._serialized_end=309
+  _globals['_DIAGNOSTICS']._serialized_start=312
+  _globals['_DIAGNOSTICS']._serialized_end=481
 # @@protoc_insertion_point(module_scope)

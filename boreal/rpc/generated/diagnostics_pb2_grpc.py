@@ -36,12 +36,12 @@ class DiagnosticsStub(object):
             channel: A grpc.Channel.
         """
         self.VerifyInstance = channel.unary_stream(
-                '/boreal.Diagnostics/VerifyInstance',
+                '/boreal.v2.Diagnostics/VerifyInstance',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_diagnostics__pb2.VerifyInstanceRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.VerifyEvent.FromString,
                 _registered_method=True)
         self.ReadProcessLog = channel.unary_stream(
-                '/boreal.Diagnostics/ReadProcessLog',
+                '/boreal.v2.Diagnostics/ReadProcessLog',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_diagnostics__pb2.ProcessLogRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_diagnostics__pb2.ProcessLogPiece.FromString,
                 _registered_method=True)
@@ -80,9 +80,9 @@ def add_DiagnosticsServicer_to_server(servicer, server):
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
-            'boreal.Diagnostics', rpc_method_handlers)
+            'boreal.v2.Diagnostics', rpc_method_handlers)
     server.add_generic_rpc_handlers((generic_handler,))
-    server.add_registered_method_handlers('boreal.Diagnostics', rpc_method_handlers)
+    server.add_registered_method_handlers('boreal.v2.Diagnostics', rpc_method_handlers)
 
 
  # This class is part of an EXPERIMENTAL API.
@@ -103,7 +103,7 @@ class Diagnostics(object):
         return grpc.experimental.unary_stream(
             request,
             target,
-            '/boreal.Diagnostics/VerifyInstance',
+            '/boreal.v2.Diagnostics/VerifyInstance',
             boreal_dot_rpc_dot_generated_dot_diagnostics__pb2.VerifyInstanceRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_compute__pb2.VerifyEvent.FromString,
             options,
@@ -130,7 +130,7 @@ class Diagnostics(object):
         return grpc.experimental.unary_stream(
             request,
             target,
-            '/boreal.Diagnostics/ReadProcessLog',
+            '/boreal.v2.Diagnostics/ReadProcessLog',
             boreal_dot_rpc_dot_generated_dot_diagnostics__pb2.ProcessLogRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_diagnostics__pb2.ProcessLogPiece.FromString,
             options,

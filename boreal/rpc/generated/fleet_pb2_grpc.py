@@ -36,17 +36,17 @@ class StorageFleetStub(object):
             channel: A grpc.Channel.
         """
         self.ListNodes = channel.unary_unary(
-                '/boreal.StorageFleet/ListNodes',
+                '/boreal.v2.StorageFleet/ListNodes',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_fleet__pb2.ListNodesRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_fleet__pb2.ListNodesResponse.FromString,
                 _registered_method=True)
         self.DrainNode = channel.unary_unary(
-                '/boreal.StorageFleet/DrainNode',
+                '/boreal.v2.StorageFleet/DrainNode',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_fleet__pb2.DrainNodeRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_fleet__pb2.DrainNodeResponse.FromString,
                 _registered_method=True)
         self.Scrub = channel.unary_unary(
-                '/boreal.StorageFleet/Scrub',
+                '/boreal.v2.StorageFleet/Scrub',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_fleet__pb2.ScrubRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_fleet__pb2.ScrubResponse.FromString,
                 _registered_method=True)
@@ -99,9 +99,9 @@ def add_StorageFleetServicer_to_server(servicer, server):
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
-            'boreal.StorageFleet', rpc_method_handlers)
+            'boreal.v2.StorageFleet', rpc_method_handlers)
     server.add_generic_rpc_handlers((generic_handler,))
-    server.add_registered_method_handlers('boreal.StorageFleet', rpc_method_handlers)
+    server.add_registered_method_handlers('boreal.v2.StorageFleet', rpc_method_handlers)
 
 
  # This class is part of an EXPERIMENTAL API.
@@ -123,7 +123,7 @@ class StorageFleet(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.StorageFleet/ListNodes',
+            '/boreal.v2.StorageFleet/ListNodes',
             boreal_dot_rpc_dot_generated_dot_fleet__pb2.ListNodesRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_fleet__pb2.ListNodesResponse.FromString,
             options,
@@ -150,7 +150,7 @@ class StorageFleet(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.StorageFleet/DrainNode',
+            '/boreal.v2.StorageFleet/DrainNode',
             boreal_dot_rpc_dot_generated_dot_fleet__pb2.DrainNodeRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_fleet__pb2.DrainNodeResponse.FromString,
             options,
@@ -177,7 +177,7 @@ class StorageFleet(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.StorageFleet/Scrub',
+            '/boreal.v2.StorageFleet/Scrub',
             boreal_dot_rpc_dot_generated_dot_fleet__pb2.ScrubRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_fleet__pb2.ScrubResponse.FromString,
             options,

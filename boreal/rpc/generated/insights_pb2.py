@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#boreal/rpc/generated/insights.proto\x12\x06\x62oreal\"\x16\n\x14StreamSamplesRequest\"\xef\x01\n\x0eInsightsSample\x12\x0e\n\x06time_s\x18\x01 \x01(\x03\x12(\n\x08sessions\x18\x02 \x03(\x0b\x32\x16.boreal.ActiveSessions\x12/\n\nstatistics\x18\x03 \x01(\x0b\x32\x1b.boreal.StatementStatistics\x12\x30\n\x05texts\x18\x04 \x03(\x0b\x32!.boreal.InsightsSample.TextsEntry\x12\x12\n\nlimitation\x18\x05 \x01(\t\x1a,\n\nTextsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xdd\x01\n\x0e\x41\x63tiveSessions\x12\r\n\x05\x63ount\x18\x01 \x01(\r\x12\x11\n\twait_type\x18\x02 \x01(\t\x12\x11\n\twait_name\x18\x03 \x01(\t\x12\x0e\n\x06sql_id\x18\x04 \x01(\t\x12\x14\n\x0ctokenized_id\x18\x05 \x01(\t\x12\x17\n\x0ftokenized_db_id\x18\x06 \x01(\t\x12\x0c\n\x04user\x18\x07 \x01(\t\x12\x0c\n\x04host\x18\x08 \x01(\t\x12\x10\n\x08\x64\x61tabase\x18\t \x01(\t\x12\x13\n\x0b\x61pplication\x18\n \x01(\t\x12\x14\n\x0csession_type\x18\x0b \x01(\t\"X\n\x13StatementStatistics\x12\x12\n\ninterval_s\x18\x01 \x01(\x01\x12-\n\nstatements\x18\x02 \x03(\x0b\x32\x19.boreal.StatementCounters\"\xae\x01\n\x11StatementCounters\x12\x14\n\x0ctokenized_id\x18\x01 \x01(\t\x12\x17\n\x0ftokenized_db_id\x18\x02 \x01(\t\x12\x39\n\x08\x63ounters\x18\x03 \x03(\x0b\x32\'.boreal.StatementCounters.CountersEntry\x1a/\n\rCountersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x01:\x02\x38\x01\x32S\n\x08Insights\x12G\n\rStreamSamples\x12\x1c.boreal.StreamSamplesRequest\x1a\x16.boreal.InsightsSample0\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#boreal/rpc/generated/insights.proto\x12\tboreal.v2\"\x16\n\x14StreamSamplesRequest\"\xf8\x01\n\x0eInsightsSample\x12\x0e\n\x06time_s\x18\x01 \x01(\x03\x12+\n\x08sessions\x18\x02 \x03(\x0b\x32\x19.boreal.v2.ActiveSessions\x12\x32\n\nstatistics\x18\x03 \x01(\x0b\x32\x1e.boreal.v2.StatementStatistics\x12\x33\n\x05texts\x18\x04 \x03(\x0b\x32$.boreal.v2.InsightsSample.TextsEntry\x12\x12\n\nlimitation\x18\x05 \x01(\t\x1a,\n\nTextsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xdd\x01\n\x0e\x41\x63tiveSessions\x12\r\n\x05\x63ount\x18\x01 \x01(\r\x12\x11\n\twait_type\x18\x02 \x01(\t\x12\x11\n\twait_name\x18\x03 \x01(\t\x12\x0e\n\x06sql_id\x18\x04 \x01(\t\x12\x14\n\x0ctokenized_id\x18\x05 \x01(\t\x12\x17\n\x0ftokenized_db_id\x18\x06 \x01(\t\x12\x0c\n\x04user\x18\x07 \x01(\t\x12\x0c\n\x04host\x18\x08 \x01(\t\x12\x10\n\x08\x64\x61tabase\x18\t \x01(\t\x12\x13\n\x0b\x61pplication\x18\n \x01(\t\x12\x14\n\x0csession_type\x18\x0b \x01(\t\"[\n\x13StatementStatistics\x12\x12\n\ninterval_s\x18\x01 \x01(\x01\x12\x30\n\nstatements\x18\x02 \x03(\x0b\x32\x1c.boreal.v2.StatementCounters\"\xb1\x01\n\x11StatementCounters\x12\x14\n\x0ctokenized_id\x18\x01 \x01(\t\x12\x17\n\x0ftokenized_db_id\x18\x02 \x01(\t\x12<\n\x08\x63ounters\x18\x03 \x03(\x0b\x32*.boreal.v2.StatementCounters.CountersEntry\x1a/\n\rCountersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x01:\x02\x38\x01\x32Y\n\x08Insights\x12M\n\rStreamSamples\x12\x1f.boreal.v2.StreamSamplesRequest\x1a\x19.boreal.v2.InsightsSample0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -35,20 +35,20 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_INSIGHTSSAMPLE_TEXTSENTRY']._serialized_options = b'8\001'
   _globals['_STATEMENTCOUNTERS_COUNTERSENTRY']._loaded_options = None
   _globals['_STATEMENTCOUNTERS_COUNTERSENTRY']._serialized_options = b'8\001'
-  _globals['_STREAMSAMPLESREQUEST']._serialized_start=47
-  _globals['_STREAMSAMPLESREQUEST']._serialized_end=69
-  _globals['_INSIGHTSSAMPLE']._serialized_start=72
-  _globals['_INSIGHTSSAMPLE']._serialized_end=311
-  _globals['_INSIGHTSSAMPLE_TEXTSENTRY']._serialized_start=267
-  _globals['_INSIGHTSSAMPLE_TEXTSENTRY']._serialized_end=311
-  _globals['_ACTIVESESSIONS']._serialized_start=314
-  _globals['_ACTIVESESSIONS']._serialized_end=535
-  _globals['_STATEMENTSTATISTICS']._serialized_start=537
-  _globals['_STATEMENTSTATISTICS']._serialized_end=625
-  _globals['_STATEMENTCOUNTERS']._serialized_start=628
-  _globals['_STATEMENTCOUNTERS']._serialized_end=802
-  _globals['_STATEMENTCOUNTERS_COUNTERSENTRY']._serialized_start=755
-  _globals['_STATEMENTCOUNTERS_COUNTERSENTRY']._serialized_end=802
-  _globals['_INSIGHTS']._serialized_start=804
-  _globals['_INSIGHTS']._serialized_end=887
+  _globals['_STREAMSAMPLESREQUEST']._serialized_start=50
+  _globals['_STREAMSAMPLESREQUEST']._serialized_end=72
+  _globals['_INSIGHTSSAMPLE']._serialized_start=75
+  _globals['_INSIGHTSSAMPLE']._serialized_end=323
+  _globals['_INSIGHTSSAMPLE_TEXTSENTRY']._serialized_start=279
+  _globals['_INSIGHTSSAMPLE_TEXTSENTRY']._serialized_end=323
+  _globals['_ACTIVESESSIONS']._serialized_start=326
+  _globals['_ACTIVESESSIONS']._serialized_end=547
+  _globals['_STATEMENTSTATISTICS']._serialized_start=549
+  _globals['_STATEMENTSTATISTICS']._serialized_end=640
+  _globals['_STATEMENTCOUNTERS']._serialized_start=643
+  _globals['_STATEMENTCOUNTERS']._serialized_end=820
+  _globals['_STATEMENTCOUNTERS_COUNTERSENTRY']._serialized_start=773
+  _globals['_STATEMENTCOUNTERS_COUNTERSENTRY']._serialized_end=820
+  _globals['_INSIGHTS']._serialized_start=822
+  _globals['_INSIGHTS']._serialized_end=911
 # @@protoc_insertion_point(module_scope)

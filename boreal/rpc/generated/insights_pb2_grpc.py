@@ -35,7 +35,7 @@ class InsightsStub(object):
             channel: A grpc.Channel.
         """
         self.StreamSamples = channel.unary_stream(
-                '/boreal.Insights/StreamSamples',
+                '/boreal.v2.Insights/StreamSamples',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_insights__pb2.StreamSamplesRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_insights__pb2.InsightsSample.FromString,
                 _registered_method=True)
@@ -63,9 +63,9 @@ def add_InsightsServicer_to_server(servicer, server):
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
-            'boreal.Insights', rpc_method_handlers)
+            'boreal.v2.Insights', rpc_method_handlers)
     server.add_generic_rpc_handlers((generic_handler,))
-    server.add_registered_method_handlers('boreal.Insights', rpc_method_handlers)
+    server.add_registered_method_handlers('boreal.v2.Insights', rpc_method_handlers)
 
 
  # This class is part of an EXPERIMENTAL API.
@@ -86,7 +86,7 @@ class Insights(object):
         return grpc.experimental.unary_stream(
             request,
             target,
-            '/boreal.Insights/StreamSamples',
+            '/boreal.v2.Insights/StreamSamples',
             boreal_dot_rpc_dot_generated_dot_insights__pb2.StreamSamplesRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_insights__pb2.InsightsSample.FromString,
             options,

@@ -24,21 +24,21 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!boreal/rpc/generated/logins.proto\x12\x06\x62oreal\"\x15\n\x13StreamLoginsRequest\"[\n\x0cLoginAttempt\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0f\n\x07\x63luster\x18\x02 \x01(\t\x12\x0c\n\x04role\x18\x03 \x01(\t\x12\r\n\x05token\x18\x04 \x01(\t\x12\x11\n\taddresses\x18\x05 \x03(\t\"<\n\rLoginDecision\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0f\n\x07\x61llowed\x18\x02 \x01(\x08\x12\x0e\n\x06reason\x18\x03 \x01(\t\"\x15\n\x13\x44\x65\x63ideLoginResponse2\x90\x01\n\x06Logins\x12\x43\n\x0cStreamLogins\x12\x1b.boreal.StreamLoginsRequest\x1a\x14.boreal.LoginAttempt0\x01\x12\x41\n\x0b\x44\x65\x63ideLogin\x12\x15.boreal.LoginDecision\x1a\x1b.boreal.DecideLoginResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!boreal/rpc/generated/logins.proto\x12\tboreal.v2\"\x15\n\x13StreamLoginsRequest\"[\n\x0cLoginAttempt\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0f\n\x07\x63luster\x18\x02 \x01(\t\x12\x0c\n\x04role\x18\x03 \x01(\t\x12\r\n\x05token\x18\x04 \x01(\t\x12\x11\n\taddresses\x18\x05 \x03(\t\"<\n\rLoginDecision\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0f\n\x07\x61llowed\x18\x02 \x01(\x08\x12\x0e\n\x06reason\x18\x03 \x01(\t\"\x15\n\x13\x44\x65\x63ideLoginResponse2\x9c\x01\n\x06Logins\x12I\n\x0cStreamLogins\x12\x1e.boreal.v2.StreamLoginsRequest\x1a\x17.boreal.v2.LoginAttempt0\x01\x12G\n\x0b\x44\x65\x63ideLogin\x12\x18.boreal.v2.LoginDecision\x1a\x1e.boreal.v2.DecideLoginResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'boreal.rpc.generated.logins_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_STREAMLOGINSREQUEST']._serialized_start=45
-  _globals['_STREAMLOGINSREQUEST']._serialized_end=66
-  _globals['_LOGINATTEMPT']._serialized_start=68
-  _globals['_LOGINATTEMPT']._serialized_end=159
-  _globals['_LOGINDECISION']._serialized_start=161
-  _globals['_LOGINDECISION']._serialized_end=221
-  _globals['_DECIDELOGINRESPONSE']._serialized_start=223
-  _globals['_DECIDELOGINRESPONSE']._serialized_end=244
-  _globals['_LOGINS']._serialized_start=247
-  _globals['_LOGINS']._serialized_end=391
+  _globals['_STREAMLOGINSREQUEST']._serialized_start=48
+  _globals['_STREAMLOGINSREQUEST']._serialized_end=69
+  _globals['_LOGINATTEMPT']._serialized_start=71
+  _globals['_LOGINATTEMPT']._serialized_end=162
+  _globals['_LOGINDECISION']._serialized_start=164
+  _globals['_LOGINDECISION']._serialized_end=224
+  _globals['_DECIDELOGINRESPONSE']._serialized_start=226
+  _globals['_DECIDELOGINRESPONSE']._serialized_end=247
+  _globals['_LOGINS']._serialized_start=250
+  _globals['_LOGINS']._serialized_end=406
 # @@protoc_insertion_point(module_scope)

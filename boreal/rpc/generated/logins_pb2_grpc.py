@@ -35,12 +35,12 @@ class LoginsStub(object):
             channel: A grpc.Channel.
         """
         self.StreamLogins = channel.unary_stream(
-                '/boreal.Logins/StreamLogins',
+                '/boreal.v2.Logins/StreamLogins',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_logins__pb2.StreamLoginsRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_logins__pb2.LoginAttempt.FromString,
                 _registered_method=True)
         self.DecideLogin = channel.unary_unary(
-                '/boreal.Logins/DecideLogin',
+                '/boreal.v2.Logins/DecideLogin',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_logins__pb2.LoginDecision.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_logins__pb2.DecideLoginResponse.FromString,
                 _registered_method=True)
@@ -78,9 +78,9 @@ def add_LoginsServicer_to_server(servicer, server):
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
-            'boreal.Logins', rpc_method_handlers)
+            'boreal.v2.Logins', rpc_method_handlers)
     server.add_generic_rpc_handlers((generic_handler,))
-    server.add_registered_method_handlers('boreal.Logins', rpc_method_handlers)
+    server.add_registered_method_handlers('boreal.v2.Logins', rpc_method_handlers)
 
 
  # This class is part of an EXPERIMENTAL API.
@@ -101,7 +101,7 @@ class Logins(object):
         return grpc.experimental.unary_stream(
             request,
             target,
-            '/boreal.Logins/StreamLogins',
+            '/boreal.v2.Logins/StreamLogins',
             boreal_dot_rpc_dot_generated_dot_logins__pb2.StreamLoginsRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_logins__pb2.LoginAttempt.FromString,
             options,
@@ -128,7 +128,7 @@ class Logins(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Logins/DecideLogin',
+            '/boreal.v2.Logins/DecideLogin',
             boreal_dot_rpc_dot_generated_dot_logins__pb2.LoginDecision.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_logins__pb2.DecideLoginResponse.FromString,
             options,

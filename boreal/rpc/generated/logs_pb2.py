@@ -24,27 +24,27 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1f\x62oreal/rpc/generated/logs.proto\x12\x06\x62oreal\"E\n\tLogCursor\x12\x10\n\x08log_type\x18\x01 \x01(\t\x12\x14\n\x0c\x64irectory_id\x18\x02 \x01(\t\x12\x10\n\x08position\x18\x03 \x01(\x04\"7\n\x11\x46ollowLogsRequest\x12\"\n\x07\x63ursors\x18\x01 \x03(\x0b\x32\x11.boreal.LogCursor\"d\n\x0eServerLogPiece\x12 \n\x05start\x18\x01 \x01(\x0b\x32\x11.boreal.LogCursor\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x12\x11\n\tafter_gap\x18\x03 \x01(\x08\x12\x0f\n\x07settled\x18\x04 \x01(\x08\"F\n\x0eReadLogRequest\x12\x10\n\x08log_type\x18\x01 \x01(\t\x12\x15\n\x08position\x18\x02 \x01(\x04H\x00\x88\x01\x01\x42\x0b\n\t_position\"w\n\x0fReadLogResponse\x12%\n\x05piece\x18\x01 \x01(\x0b\x32\x16.boreal.ServerLogPiece\x12\x10\n\x08has_more\x18\x02 \x01(\x08\x12\x12\n\nsize_bytes\x18\x03 \x01(\x04\x12\x17\n\x0fwritten_unix_ms\x18\x04 \x01(\x03\",\n\x16StreamOsMetricsRequest\x12\x12\n\ninterval_s\x18\x01 \x01(\r\".\n\tOsMetrics\x12\x0f\n\x07unix_ms\x18\x01 \x01(\x03\x12\x10\n\x08\x64ocument\x18\x02 \x01(\t2\xcd\x01\n\x04Logs\x12\x41\n\nFollowLogs\x12\x19.boreal.FollowLogsRequest\x1a\x16.boreal.ServerLogPiece0\x01\x12:\n\x07ReadLog\x12\x16.boreal.ReadLogRequest\x1a\x17.boreal.ReadLogResponse\x12\x46\n\x0fStreamOsMetrics\x12\x1e.boreal.StreamOsMetricsRequest\x1a\x11.boreal.OsMetrics0\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1f\x62oreal/rpc/generated/logs.proto\x12\tboreal.v2\"E\n\tLogCursor\x12\x10\n\x08log_type\x18\x01 \x01(\t\x12\x14\n\x0c\x64irectory_id\x18\x02 \x01(\t\x12\x10\n\x08position\x18\x03 \x01(\x04\":\n\x11\x46ollowLogsRequest\x12%\n\x07\x63ursors\x18\x01 \x03(\x0b\x32\x14.boreal.v2.LogCursor\"g\n\x0eServerLogPiece\x12#\n\x05start\x18\x01 \x01(\x0b\x32\x14.boreal.v2.LogCursor\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x12\x11\n\tafter_gap\x18\x03 \x01(\x08\x12\x0f\n\x07settled\x18\x04 \x01(\x08\"F\n\x0eReadLogRequest\x12\x10\n\x08log_type\x18\x01 \x01(\t\x12\x15\n\x08position\x18\x02 \x01(\x04H\x00\x88\x01\x01\x42\x0b\n\t_position\"z\n\x0fReadLogResponse\x12(\n\x05piece\x18\x01 \x01(\x0b\x32\x19.boreal.v2.ServerLogPiece\x12\x10\n\x08has_more\x18\x02 \x01(\x08\x12\x12\n\nsize_bytes\x18\x03 \x01(\x04\x12\x17\n\x0fwritten_unix_ms\x18\x04 \x01(\x03\",\n\x16StreamOsMetricsRequest\x12\x12\n\ninterval_s\x18\x01 \x01(\r\".\n\tOsMetrics\x12\x0f\n\x07unix_ms\x18\x01 \x01(\x03\x12\x10\n\x08\x64ocument\x18\x02 \x01(\t2\xdf\x01\n\x04Logs\x12G\n\nFollowLogs\x12\x1c.boreal.v2.FollowLogsRequest\x1a\x19.boreal.v2.ServerLogPiece0\x01\x12@\n\x07ReadLog\x12\x19.boreal.v2.ReadLogRequest\x1a\x1a.boreal.v2.ReadLogResponse\x12L\n\x0fStreamOsMetrics\x12!.boreal.v2.StreamOsMetricsRequest\x1a\x14.boreal.v2.OsMetrics0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'boreal.rpc.generated.logs_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_LOGCURSOR']._serialized_start=43
-  _globals['_LOGCURSOR']._serialized_end=112
-  _globals['_FOLLOWLOGSREQUEST']._serialized_start=114
-  _globals['_FOLLOWLOGSREQUEST']._serialized_end=169
-  _globals['_SERVERLOGPIECE']._serialized_start=171
-  _globals['_SERVERLOGPIECE']._serialized_end=271
-  _globals['_READLOGREQUEST']._serialized_start=273
-  _globals['_READLOGREQUEST']._serialized_end=343
-  _globals['_READLOGRESPONSE']._serialized_start=345
-  _globals['_READLOGRESPONSE']._serialized_end=464
-  _globals['_STREAMOSMETRICSREQUEST']._serialized_start=466
-  _globals['_STREAMOSMETRICSREQUEST']._serialized_end=510
-  _globals['_OSMETRICS']._serialized_start=512
-  _globals['_OSMETRICS']._serialized_end=558
-  _globals['_LOGS']._serialized_start=561
-  _globals['_LOGS']._serialized_end=766
+  _globals['_LOGCURSOR']._serialized_start=46
+  _globals['_LOGCURSOR']._serialized_end=115
+  _globals['_FOLLOWLOGSREQUEST']._serialized_start=117
+  _globals['_FOLLOWLOGSREQUEST']._serialized_end=175
+  _globals['_SERVERLOGPIECE']._serialized_start=177
+  _globals['_SERVERLOGPIECE']._serialized_end=280
+  _globals['_READLOGREQUEST']._serialized_start=282
+  _globals['_READLOGREQUEST']._serialized_end=352
+  _globals['_READLOGRESPONSE']._serialized_start=354
+  _globals['_READLOGRESPONSE']._serialized_end=476
+  _globals['_STREAMOSMETRICSREQUEST']._serialized_start=478
+  _globals['_STREAMOSMETRICSREQUEST']._serialized_end=522
+  _globals['_OSMETRICS']._serialized_start=524
+  _globals['_OSMETRICS']._serialized_end=570
+  _globals['_LOGS']._serialized_start=573
+  _globals['_LOGS']._serialized_end=796
 # @@protoc_insertion_point(module_scope)

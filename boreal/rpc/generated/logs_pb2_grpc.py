@@ -35,17 +35,17 @@ class LogsStub(object):
             channel: A grpc.Channel.
         """
         self.FollowLogs = channel.unary_stream(
-                '/boreal.Logs/FollowLogs',
+                '/boreal.v2.Logs/FollowLogs',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_logs__pb2.FollowLogsRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_logs__pb2.ServerLogPiece.FromString,
                 _registered_method=True)
         self.ReadLog = channel.unary_unary(
-                '/boreal.Logs/ReadLog',
+                '/boreal.v2.Logs/ReadLog',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_logs__pb2.ReadLogRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_logs__pb2.ReadLogResponse.FromString,
                 _registered_method=True)
         self.StreamOsMetrics = channel.unary_stream(
-                '/boreal.Logs/StreamOsMetrics',
+                '/boreal.v2.Logs/StreamOsMetrics',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_logs__pb2.StreamOsMetricsRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_logs__pb2.OsMetrics.FromString,
                 _registered_method=True)
@@ -96,9 +96,9 @@ def add_LogsServicer_to_server(servicer, server):
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
-            'boreal.Logs', rpc_method_handlers)
+            'boreal.v2.Logs', rpc_method_handlers)
     server.add_generic_rpc_handlers((generic_handler,))
-    server.add_registered_method_handlers('boreal.Logs', rpc_method_handlers)
+    server.add_registered_method_handlers('boreal.v2.Logs', rpc_method_handlers)
 
 
  # This class is part of an EXPERIMENTAL API.
@@ -119,7 +119,7 @@ class Logs(object):
         return grpc.experimental.unary_stream(
             request,
             target,
-            '/boreal.Logs/FollowLogs',
+            '/boreal.v2.Logs/FollowLogs',
             boreal_dot_rpc_dot_generated_dot_logs__pb2.FollowLogsRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_logs__pb2.ServerLogPiece.FromString,
             options,
@@ -146,7 +146,7 @@ class Logs(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Logs/ReadLog',
+            '/boreal.v2.Logs/ReadLog',
             boreal_dot_rpc_dot_generated_dot_logs__pb2.ReadLogRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_logs__pb2.ReadLogResponse.FromString,
             options,
@@ -173,7 +173,7 @@ class Logs(object):
         return grpc.experimental.unary_stream(
             request,
             target,
-            '/boreal.Logs/StreamOsMetrics',
+            '/boreal.v2.Logs/StreamOsMetrics',
             boreal_dot_rpc_dot_generated_dot_logs__pb2.StreamOsMetricsRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_logs__pb2.OsMetrics.FromString,
             options,

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"boreal/rpc/generated/metrics.proto\x12\x06\x62oreal\"4\n\x12ReadMetricsRequest\x12\x0f\n\x07wait_ms\x18\x01 \x01(\r\x12\r\n\x05names\x18\x02 \x03(\t\"\xeb\x03\n\x0eMetricsReading\x12\x32\n\x06values\x18\x01 \x03(\x0b\x32\".boreal.MetricsReading.ValuesEntry\x12\x13\n\x0bincarnation\x18\x02 \x01(\t\x12)\n\x04role\x18\x03 \x01(\x0e\x32\x1b.boreal.MetricsReading.Role\x12\x16\n\x0e\x66ollower_lag_s\x18\x04 \x03(\x01\x12\x14\n\x0cmemory_bytes\x18\x05 \x01(\x04\x12\x1a\n\x12memory_limit_bytes\x18\x06 \x01(\x04\x12\x0c\n\x04\x63pus\x18\x07 \x01(\x01\x12\x12\n\ncpu_user_s\x18\x0f \x01(\x01\x12\x14\n\x0c\x63\x61pacity_acu\x18\x0c \x01(\x01\x12\x18\n\x10max_capacity_acu\x18\r \x01(\x01\x12\x1b\n\x13recent_capacity_acu\x18\x0e \x03(\x01\x12\x11\n\tvolume_id\x18\x08 \x01(\t\x12\x14\n\x0cvolume_bytes\x18\t \x01(\x04\x12\x1c\n\x05meter\x18\n \x01(\x0b\x32\r.boreal.Meter\x12\x0c\n\x04last\x18\x0b \x01(\x08\x1a-\n\x0bValuesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x01:\x02\x38\x01\"(\n\x04Role\x12\x08\n\x04NONE\x10\x00\x12\n\n\x06READER\x10\x01\x12\n\n\x06WRITER\x10\x02\"~\n\x05Meter\x12\n\n\x02id\x18\x01 \x01(\t\x12\x14\n\x0c\x62\x65gan_unix_s\x18\x02 \x01(\x01\x12\x0b\n\x03run\x18\x03 \x01(\t\x12!\n\x04\x62\x61se\x18\x04 \x01(\x0b\x32\x13.boreal.MeterTotals\x12#\n\x06totals\x18\x05 \x01(\x0b\x32\x13.boreal.MeterTotals\"\x90\x01\n\x0bMeterTotals\x12\x11\n\trunning_s\x18\x01 \x01(\x01\x12\r\n\x05\x63pu_s\x18\x02 \x01(\x01\x12\x10\n\x08read_ios\x18\x03 \x01(\x04\x12\x11\n\twrite_ios\x18\x04 \x01(\x04\x12\x15\n\rbuffer_misses\x18\x05 \x01(\x04\x12\r\n\x05\x61\x63u_s\x18\x06 \x01(\x01\x12\x14\n\x0cserverless_s\x18\x07 \x01(\x01\x32L\n\x07Metrics\x12\x41\n\x0bReadMetrics\x12\x1a.boreal.ReadMetricsRequest\x1a\x16.boreal.MetricsReadingb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"boreal/rpc/generated/metrics.proto\x12\tboreal.v2\"4\n\x12ReadMetricsRequest\x12\x0f\n\x07wait_ms\x18\x01 \x01(\r\x12\r\n\x05names\x18\x02 \x03(\t\"\xf4\x03\n\x0eMetricsReading\x12\x35\n\x06values\x18\x01 \x03(\x0b\x32%.boreal.v2.MetricsReading.ValuesEntry\x12\x13\n\x0bincarnation\x18\x02 \x01(\t\x12,\n\x04role\x18\x03 \x01(\x0e\x32\x1e.boreal.v2.MetricsReading.Role\x12\x16\n\x0e\x66ollower_lag_s\x18\x04 \x03(\x01\x12\x14\n\x0cmemory_bytes\x18\x05 \x01(\x04\x12\x1a\n\x12memory_limit_bytes\x18\x06 \x01(\x04\x12\x0c\n\x04\x63pus\x18\x07 \x01(\x01\x12\x12\n\ncpu_user_s\x18\x0f \x01(\x01\x12\x14\n\x0c\x63\x61pacity_acu\x18\x0c \x01(\x01\x12\x18\n\x10max_capacity_acu\x18\r \x01(\x01\x12\x1b\n\x13recent_capacity_acu\x18\x0e \x03(\x01\x12\x11\n\tvolume_id\x18\x08 \x01(\t\x12\x14\n\x0cvolume_bytes\x18\t \x01(\x04\x12\x1f\n\x05meter\x18\n \x01(\x0b\x32\x10.boreal.v2.Meter\x12\x0c\n\x04last\x18\x0b \x01(\x08\x1a-\n\x0bValuesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x01:\x02\x38\x01\"(\n\x04Role\x12\x08\n\x04NONE\x10\x00\x12\n\n\x06READER\x10\x01\x12\n\n\x06WRITER\x10\x02\"\x84\x01\n\x05Meter\x12\n\n\x02id\x18\x01 \x01(\t\x12\x14\n\x0c\x62\x65gan_unix_s\x18\x02 \x01(\x01\x12\x0b\n\x03run\x18\x03 \x01(\t\x12$\n\x04\x62\x61se\x18\x04 \x01(\x0b\x32\x16.boreal.v2.MeterTotals\x12&\n\x06totals\x18\x05 \x01(\x0b\x32\x16.boreal.v2.MeterTotals\"\x90\x01\n\x0bMeterTotals\x12\x11\n\trunning_s\x18\x01 \x01(\x01\x12\r\n\x05\x63pu_s\x18\x02 \x01(\x01\x12\x10\n\x08read_ios\x18\x03 \x01(\x04\x12\x11\n\twrite_ios\x18\x04 \x01(\x04\x12\x15\n\rbuffer_misses\x18\x05 \x01(\x04\x12\r\n\x05\x61\x63u_s\x18\x06 \x01(\x01\x12\x14\n\x0cserverless_s\x18\x07 \x01(\x01\x32R\n\x07Metrics\x12G\n\x0bReadMetrics\x12\x1d.boreal.v2.ReadMetricsRequest\x1a\x19.boreal.v2.MetricsReadingb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,18 +33,18 @@ if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_METRICSREADING_VALUESENTRY']._loaded_options = None
   _globals['_METRICSREADING_VALUESENTRY']._serialized_options = b'8\001'
-  _globals['_READMETRICSREQUEST']._serialized_start=46
-  _globals['_READMETRICSREQUEST']._serialized_end=98
-  _globals['_METRICSREADING']._serialized_start=101
-  _globals['_METRICSREADING']._serialized_end=592
-  _globals['_METRICSREADING_VALUESENTRY']._serialized_start=505
-  _globals['_METRICSREADING_VALUESENTRY']._serialized_end=550
-  _globals['_METRICSREADING_ROLE']._serialized_start=552
-  _globals['_METRICSREADING_ROLE']._serialized_end=592
-  _globals['_METER']._serialized_start=594
-  _globals['_METER']._serialized_end=720
-  _globals['_METERTOTALS']._serialized_start=723
-  _globals['_METERTOTALS']._serialized_end=867
-  _globals['_METRICS']._serialized_start=869
-  _globals['_METRICS']._serialized_end=945
+  _globals['_READMETRICSREQUEST']._serialized_start=49
+  _globals['_READMETRICSREQUEST']._serialized_end=101
+  _globals['_METRICSREADING']._serialized_start=104
+  _globals['_METRICSREADING']._serialized_end=604
+  _globals['_METRICSREADING_VALUESENTRY']._serialized_start=517
+  _globals['_METRICSREADING_VALUESENTRY']._serialized_end=562
+  _globals['_METRICSREADING_ROLE']._serialized_start=564
+  _globals['_METRICSREADING_ROLE']._serialized_end=604
+  _globals['_METER']._serialized_start=607
+  _globals['_METER']._serialized_end=739
+  _globals['_METERTOTALS']._serialized_start=742
+  _globals['_METERTOTALS']._serialized_end=886
+  _globals['_METRICS']._serialized_start=888
+  _globals['_METRICS']._serialized_end=970
 # @@protoc_insertion_point(module_scope)

@@ -35,7 +35,7 @@ class MetricsStub(object):
             channel: A grpc.Channel.
         """
         self.ReadMetrics = channel.unary_unary(
-                '/boreal.Metrics/ReadMetrics',
+                '/boreal.v2.Metrics/ReadMetrics',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_metrics__pb2.ReadMetricsRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_metrics__pb2.MetricsReading.FromString,
                 _registered_method=True)
@@ -62,9 +62,9 @@ def add_MetricsServicer_to_server(servicer, server):
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
-            'boreal.Metrics', rpc_method_handlers)
+            'boreal.v2.Metrics', rpc_method_handlers)
     server.add_generic_rpc_handlers((generic_handler,))
-    server.add_registered_method_handlers('boreal.Metrics', rpc_method_handlers)
+    server.add_registered_method_handlers('boreal.v2.Metrics', rpc_method_handlers)
 
 
  # This class is part of an EXPERIMENTAL API.
@@ -85,7 +85,7 @@ class Metrics(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Metrics/ReadMetrics',
+            '/boreal.v2.Metrics/ReadMetrics',
             boreal_dot_rpc_dot_generated_dot_metrics__pb2.ReadMetricsRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_metrics__pb2.MetricsReading.FromString,
             options,

@@ -24,37 +24,37 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n boreal/rpc/generated/proxy.proto\x12\x06\x62oreal\"_\n\x07ToProxy\x12%\n\x06\x63onfig\x18\x01 \x01(\x0b\x32\x13.boreal.ProxyConfigH\x00\x12%\n\x06\x61nswer\x18\x02 \x01(\x0b\x32\x13.boreal.TokenAnswerH\x00\x42\x06\n\x04\x62ody\"e\n\tFromProxy\x12%\n\x06report\x18\x01 \x01(\x0b\x32\x13.boreal.ProxyReportH\x00\x12)\n\x08question\x18\x02 \x01(\x0b\x32\x15.boreal.TokenQuestionH\x00\x42\x06\n\x04\x62ody\"\x87\x04\n\x0bProxyConfig\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12\x0e\n\x06\x65ngine\x18\x02 \x01(\t\x12(\n\tlisteners\x18\x03 \x03(\x0b\x32\x15.boreal.ProxyListener\x12#\n\x06writer\x18\x04 \x01(\x0b\x32\x13.boreal.ProxyTarget\x12$\n\x07readers\x18\x05 \x01(\x0b\x32\x13.boreal.ProxyTarget\x12\"\n\x06logins\x18\x06 \x03(\x0b\x32\x12.boreal.ProxyLogin\x12\x19\n\x11tokens_by_default\x18\x07 \x01(\x08\x12\x13\n\x0brequire_tls\x18\x08 \x01(\x08\x12\x15\n\rtls_directory\x18\t \x01(\t\x12\x11\n\tauthority\x18\n \x01(\t\x12\x1d\n\x15idle_client_timeout_s\x18\x0b \x01(\r\x12\x18\n\x10\x62orrow_timeout_s\x18\x0c \x01(\r\x12\x1f\n\x17max_connections_percent\x18\r \x01(\r\x12\x18\n\x10max_idle_percent\x18\x0e \x01(\r\x12\x12\n\ninit_query\x18\x0f \x01(\t\x12\x1d\n\x15\x65xclude_variable_sets\x18\x10 \x01(\x08\x12\x15\n\rdebug_logging\x18\x11 \x01(\x08\x12\x16\n\x0eprobe_database\x18\x12 \x01(\t\x12\x0e\n\x06paused\x18\x13 \x01(\x08\"J\n\rProxyListener\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x0c\n\x04port\x18\x03 \x01(\r\x12\x11\n\tread_only\x18\x04 \x01(\x08\"c\n\x0bProxyTarget\x12\x0f\n\x07\x61\x64\x64ress\x18\x01 \x01(\t\x12\x0f\n\x07\x63luster\x18\x02 \x01(\t\x12\x0f\n\x07refusal\x18\x03 \x01(\t\x12\x11\n\tinstances\x18\x04 \x01(\r\x12\x0e\n\x06writer\x18\x05 \x01(\t\"k\n\nProxyLogin\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\x10\n\x08password\x18\x02 \x01(\t\x12\x18\n\x10pending_password\x18\x03 \x01(\t\x12\x13\n\x0bneeds_token\x18\x04 \x01(\x08\x12\x0e\n\x06method\x18\x05 \x01(\t\"S\n\rTokenQuestion\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x0c\n\x04user\x18\x02 \x01(\t\x12\x0f\n\x05\x63heck\x18\x03 \x01(\tH\x00\x12\x0f\n\x05issue\x18\x04 \x01(\x08H\x00\x42\x06\n\x04\x61sks\"9\n\x0bTokenAnswer\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x0f\n\x07refusal\x18\x02 \x01(\t\x12\r\n\x05token\x18\x03 \x01(\t\"\xdb\x02\n\x0bProxyReport\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12*\n\x06health\x18\x02 \x01(\x0e\x32\x1a.boreal.ProxyReport.Health\x12\x15\n\rhealth_detail\x18\x03 \x01(\t\x12)\n\tlisteners\x18\x04 \x03(\x0b\x32\x16.boreal.ListenerReport\x12\"\n\x06writer\x18\x05 \x01(\x0b\x32\x12.boreal.PoolReport\x12#\n\x07readers\x18\x06 \x01(\x0b\x32\x12.boreal.PoolReport\x12\"\n\x06\x65vents\x18\x07 \x03(\x0b\x32\x12.boreal.ProxyEvent\"`\n\x06Health\x12\r\n\tUNCHECKED\x10\x00\x12\r\n\tAVAILABLE\x10\x01\x12\x10\n\x0c\x41UTH_FAILURE\x10\x02\x12\x0f\n\x0bUNREACHABLE\x10\x03\x12\x15\n\x11\x43ONNECTION_FAILED\x10\x04\"v\n\x0eListenerReport\x12\n\n\x02id\x18\x01 \x01(\t\x12\r\n\x05\x65rror\x18\x02 \x01(\t\x12\x0f\n\x07\x63lients\x18\x03 \x01(\r\x12\x10\n\x08\x61\x63\x63\x65pted\x18\x04 \x01(\x04\x12\x15\n\rfailed_logins\x18\x05 \x01(\x04\x12\x0f\n\x07queries\x18\x06 \x01(\x04\"w\n\nPoolReport\x12\x13\n\x0b\x63onnections\x18\x01 \x01(\r\x12\x10\n\x08\x62orrowed\x18\x02 \x01(\r\x12\x0e\n\x06pinned\x18\x03 \x01(\r\x12\x0f\n\x07\x61llowed\x18\x04 \x01(\r\x12\x0f\n\x07\x62orrows\x18\x05 \x01(\x04\x12\x10\n\x08waited_s\x18\x06 \x01(\x01\"=\n\nProxyEvent\x12\x0f\n\x07unix_ms\x18\x01 \x01(\x03\x12\x10\n\x08listener\x18\x02 \x01(\t\x12\x0c\n\x04text\x18\x03 \x01(\tb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n boreal/rpc/generated/proxy.proto\x12\tboreal.v2\"e\n\x07ToProxy\x12(\n\x06\x63onfig\x18\x01 \x01(\x0b\x32\x16.boreal.v2.ProxyConfigH\x00\x12(\n\x06\x61nswer\x18\x02 \x01(\x0b\x32\x16.boreal.v2.TokenAnswerH\x00\x42\x06\n\x04\x62ody\"k\n\tFromProxy\x12(\n\x06report\x18\x01 \x01(\x0b\x32\x16.boreal.v2.ProxyReportH\x00\x12,\n\x08question\x18\x02 \x01(\x0b\x32\x18.boreal.v2.TokenQuestionH\x00\x42\x06\n\x04\x62ody\"\x93\x04\n\x0bProxyConfig\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12\x0e\n\x06\x65ngine\x18\x02 \x01(\t\x12+\n\tlisteners\x18\x03 \x03(\x0b\x32\x18.boreal.v2.ProxyListener\x12&\n\x06writer\x18\x04 \x01(\x0b\x32\x16.boreal.v2.ProxyTarget\x12\'\n\x07readers\x18\x05 \x01(\x0b\x32\x16.boreal.v2.ProxyTarget\x12%\n\x06logins\x18\x06 \x03(\x0b\x32\x15.boreal.v2.ProxyLogin\x12\x19\n\x11tokens_by_default\x18\x07 \x01(\x08\x12\x13\n\x0brequire_tls\x18\x08 \x01(\x08\x12\x15\n\rtls_directory\x18\t \x01(\t\x12\x11\n\tauthority\x18\n \x01(\t\x12\x1d\n\x15idle_client_timeout_s\x18\x0b \x01(\r\x12\x18\n\x10\x62orrow_timeout_s\x18\x0c \x01(\r\x12\x1f\n\x17max_connections_percent\x18\r \x01(\r\x12\x18\n\x10max_idle_percent\x18\x0e \x01(\r\x12\x12\n\ninit_query\x18\x0f \x01(\t\x12\x1d\n\x15\x65xclude_variable_sets\x18\x10 \x01(\x08\x12\x15\n\rdebug_logging\x18\x11 \x01(\x08\x12\x16\n\x0eprobe_database\x18\x12 \x01(\t\x12\x0e\n\x06paused\x18\x13 \x01(\x08\"J\n\rProxyListener\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x0c\n\x04port\x18\x03 \x01(\r\x12\x11\n\tread_only\x18\x04 \x01(\x08\"c\n\x0bProxyTarget\x12\x0f\n\x07\x61\x64\x64ress\x18\x01 \x01(\t\x12\x0f\n\x07\x63luster\x18\x02 \x01(\t\x12\x0f\n\x07refusal\x18\x03 \x01(\t\x12\x11\n\tinstances\x18\x04 \x01(\r\x12\x0e\n\x06writer\x18\x05 \x01(\t\"k\n\nProxyLogin\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\x10\n\x08password\x18\x02 \x01(\t\x12\x18\n\x10pending_password\x18\x03 \x01(\t\x12\x13\n\x0bneeds_token\x18\x04 \x01(\x08\x12\x0e\n\x06method\x18\x05 \x01(\t\"S\n\rTokenQuestion\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x0c\n\x04user\x18\x02 \x01(\t\x12\x0f\n\x05\x63heck\x18\x03 \x01(\tH\x00\x12\x0f\n\x05issue\x18\x04 \x01(\x08H\x00\x42\x06\n\x04\x61sks\"9\n\x0bTokenAnswer\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x0f\n\x07refusal\x18\x02 \x01(\t\x12\r\n\x05token\x18\x03 \x01(\t\"\xea\x02\n\x0bProxyReport\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12-\n\x06health\x18\x02 \x01(\x0e\x32\x1d.boreal.v2.ProxyReport.Health\x12\x15\n\rhealth_detail\x18\x03 \x01(\t\x12,\n\tlisteners\x18\x04 \x03(\x0b\x32\x19.boreal.v2.ListenerReport\x12%\n\x06writer\x18\x05 \x01(\x0b\x32\x15.boreal.v2.PoolReport\x12&\n\x07readers\x18\x06 \x01(\x0b\x32\x15.boreal.v2.PoolReport\x12%\n\x06\x65vents\x18\x07 \x03(\x0b\x32\x15.boreal.v2.ProxyEvent\"`\n\x06Health\x12\r\n\tUNCHECKED\x10\x00\x12\r\n\tAVAILABLE\x10\x01\x12\x10\n\x0c\x41UTH_FAILURE\x10\x02\x12\x0f\n\x0bUNREACHABLE\x10\x03\x12\x15\n\x11\x43ONNECTION_FAILED\x10\x04\"v\n\x0eListenerReport\x12\n\n\x02id\x18\x01 \x01(\t\x12\r\n\x05\x65rror\x18\x02 \x01(\t\x12\x0f\n\x07\x63lients\x18\x03 \x01(\r\x12\x10\n\x08\x61\x63\x63\x65pted\x18\x04 \x01(\x04\x12\x15\n\rfailed_logins\x18\x05 \x01(\x04\x12\x0f\n\x07queries\x18\x06 \x01(\x04\"w\n\nPoolReport\x12\x13\n\x0b\x63onnections\x18\x01 \x01(\r\x12\x10\n\x08\x62orrowed\x18\x02 \x01(\r\x12\x0e\n\x06pinned\x18\x03 \x01(\r\x12\x0f\n\x07\x61llowed\x18\x04 \x01(\r\x12\x0f\n\x07\x62orrows\x18\x05 \x01(\x04\x12\x10\n\x08waited_s\x18\x06 \x01(\x01\"=\n\nProxyEvent\x12\x0f\n\x07unix_ms\x18\x01 \x01(\x03\x12\x10\n\x08listener\x18\x02 \x01(\t\x12\x0c\n\x04text\x18\x03 \x01(\tb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'boreal.rpc.generated.proxy_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_TOPROXY']._serialized_start=44
-  _globals['_TOPROXY']._serialized_end=139
-  _globals['_FROMPROXY']._serialized_start=141
-  _globals['_FROMPROXY']._serialized_end=242
-  _globals['_PROXYCONFIG']._serialized_start=245
-  _globals['_PROXYCONFIG']._serialized_end=764
-  _globals['_PROXYLISTENER']._serialized_start=766
-  _globals['_PROXYLISTENER']._serialized_end=840
-  _globals['_PROXYTARGET']._serialized_start=842
-  _globals['_PROXYTARGET']._serialized_end=941
-  _globals['_PROXYLOGIN']._serialized_start=943
-  _globals['_PROXYLOGIN']._serialized_end=1050
-  _globals['_TOKENQUESTION']._serialized_start=1052
-  _globals['_TOKENQUESTION']._serialized_end=1135
-  _globals['_TOKENANSWER']._serialized_start=1137
-  _globals['_TOKENANSWER']._serialized_end=1194
-  _globals['_PROXYREPORT']._serialized_start=1197
-  _globals['_PROXYREPORT']._serialized_end=1544
-  _globals['_PROXYREPORT_HEALTH']._serialized_start=1448
-  _globals['_PROXYREPORT_HEALTH']._serialized_end=1544
-  _globals['_LISTENERREPORT']._serialized_start=1546
-  _globals['_LISTENERREPORT']._serialized_end=1664
-  _globals['_POOLREPORT']._serialized_start=1666
-  _globals['_POOLREPORT']._serialized_end=1785
-  _globals['_PROXYEVENT']._serialized_start=1787
-  _globals['_PROXYEVENT']._serialized_end=1848
+  _globals['_TOPROXY']._serialized_start=47
+  _globals['_TOPROXY']._serialized_end=148
+  _globals['_FROMPROXY']._serialized_start=150
+  _globals['_FROMPROXY']._serialized_end=257
+  _globals['_PROXYCONFIG']._serialized_start=260
+  _globals['_PROXYCONFIG']._serialized_end=791
+  _globals['_PROXYLISTENER']._serialized_start=793
+  _globals['_PROXYLISTENER']._serialized_end=867
+  _globals['_PROXYTARGET']._serialized_start=869
+  _globals['_PROXYTARGET']._serialized_end=968
+  _globals['_PROXYLOGIN']._serialized_start=970
+  _globals['_PROXYLOGIN']._serialized_end=1077
+  _globals['_TOKENQUESTION']._serialized_start=1079
+  _globals['_TOKENQUESTION']._serialized_end=1162
+  _globals['_TOKENANSWER']._serialized_start=1164
+  _globals['_TOKENANSWER']._serialized_end=1221
+  _globals['_PROXYREPORT']._serialized_start=1224
+  _globals['_PROXYREPORT']._serialized_end=1586
+  _globals['_PROXYREPORT_HEALTH']._serialized_start=1490
+  _globals['_PROXYREPORT_HEALTH']._serialized_end=1586
+  _globals['_LISTENERREPORT']._serialized_start=1588
+  _globals['_LISTENERREPORT']._serialized_end=1706
+  _globals['_POOLREPORT']._serialized_start=1708
+  _globals['_POOLREPORT']._serialized_end=1827
+  _globals['_PROXYEVENT']._serialized_start=1829
+  _globals['_PROXYEVENT']._serialized_end=1890
 # @@protoc_insertion_point(module_scope)

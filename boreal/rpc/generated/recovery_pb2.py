@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#boreal/rpc/generated/recovery.proto\x12\x06\x62oreal\"\x80\x02\n\x0f\x43\x61talogManifest\x12\r\n\x05\x66leet\x18\x01 \x01(\t\x12\x10\n\x08revision\x18\x02 \x01(\x04\x12\x33\n\x06stores\x18\x03 \x03(\x0b\x32#.boreal.CatalogManifest.StoresEntry\x12\r\n\x05nodes\x18\x04 \x03(\t\x12\x0f\n\x07unix_ms\x18\x05 \x01(\x04\x1a)\n\x05Store\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12\x0e\n\x06sha256\x18\x02 \x01(\x0c\x1aL\n\x0bStoresEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12,\n\x05value\x18\x02 \x01(\x0b\x32\x1d.boreal.CatalogManifest.Store:\x02\x38\x01\"\x83\x01\n\nStoreFiles\x12\x10\n\x08\x64\x61tabase\x18\x01 \x01(\x0c\x12\x32\n\x08settings\x18\x02 \x03(\x0b\x32 .boreal.StoreFiles.SettingsEntry\x1a/\n\rSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"R\n\x08\x43opyPart\x12)\n\x08manifest\x18\x01 \x01(\x0b\x32\x17.boreal.CatalogManifest\x12\x0c\n\x04node\x18\x02 \x01(\t\x12\r\n\x05store\x18\x03 \x01(\x0c\"I\n\x10\x46\x65tchCopyRequest\x12\x0c\n\x04node\x18\x01 \x01(\t\x12\'\n\x06stored\x18\x02 \x01(\x0b\x32\x17.boreal.CatalogManifest\"\x12\n\x10SendCopyResponse\"\x1f\n\x0eRecoverRequest\x12\r\n\x05\x66orce\x18\x01 \x01(\x08\"~\n\x0fRecoverResponse\x12\r\n\x05\x63\x61use\x18\x01 \x01(\t\x12\x0f\n\x07unix_ms\x18\x02 \x01(\x04\x12\x10\n\x08\x63lusters\x18\x03 \x03(\t\x12\x11\n\tsnapshots\x18\x04 \x03(\t\x12\x10\n\x08warnings\x18\x05 \x03(\t\x12\x14\n\x0c\x66ormer_state\x18\x06 \x01(\t2\xbb\x01\n\x08Recovery\x12\x39\n\tFetchCopy\x12\x18.boreal.FetchCopyRequest\x1a\x10.boreal.CopyPart0\x01\x12\x38\n\x08SendCopy\x12\x10.boreal.CopyPart\x1a\x18.boreal.SendCopyResponse(\x01\x12:\n\x07Recover\x12\x16.boreal.RecoverRequest\x1a\x17.boreal.RecoverResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#boreal/rpc/generated/recovery.proto\x12\tboreal.v2\"\x86\x02\n\x0f\x43\x61talogManifest\x12\r\n\x05\x66leet\x18\x01 \x01(\t\x12\x10\n\x08revision\x18\x02 \x01(\x04\x12\x36\n\x06stores\x18\x03 \x03(\x0b\x32&.boreal.v2.CatalogManifest.StoresEntry\x12\r\n\x05nodes\x18\x04 \x03(\t\x12\x0f\n\x07unix_ms\x18\x05 \x01(\x04\x1a)\n\x05Store\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12\x0e\n\x06sha256\x18\x02 \x01(\x0c\x1aO\n\x0bStoresEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12/\n\x05value\x18\x02 \x01(\x0b\x32 .boreal.v2.CatalogManifest.Store:\x02\x38\x01\"\x86\x01\n\nStoreFiles\x12\x10\n\x08\x64\x61tabase\x18\x01 \x01(\x0c\x12\x35\n\x08settings\x18\x02 \x03(\x0b\x32#.boreal.v2.StoreFiles.SettingsEntry\x1a/\n\rSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"U\n\x08\x43opyPart\x12,\n\x08manifest\x18\x01 \x01(\x0b\x32\x1a.boreal.v2.CatalogManifest\x12\x0c\n\x04node\x18\x02 \x01(\t\x12\r\n\x05store\x18\x03 \x01(\x0c\"L\n\x10\x46\x65tchCopyRequest\x12\x0c\n\x04node\x18\x01 \x01(\t\x12*\n\x06stored\x18\x02 \x01(\x0b\x32\x1a.boreal.v2.CatalogManifest\"\x12\n\x10SendCopyResponse\"\x1f\n\x0eRecoverRequest\x12\r\n\x05\x66orce\x18\x01 \x01(\x08\"~\n\x0fRecoverResponse\x12\r\n\x05\x63\x61use\x18\x01 \x01(\t\x12\x0f\n\x07unix_ms\x18\x02 \x01(\x04\x12\x10\n\x08\x63lusters\x18\x03 \x03(\t\x12\x11\n\tsnapshots\x18\x04 \x03(\t\x12\x10\n\x08warnings\x18\x05 \x03(\t\x12\x14\n\x0c\x66ormer_state\x18\x06 \x01(\t2\xcd\x01\n\x08Recovery\x12?\n\tFetchCopy\x12\x1b.boreal.v2.FetchCopyRequest\x1a\x13.boreal.v2.CopyPart0\x01\x12>\n\x08SendCopy\x12\x13.boreal.v2.CopyPart\x1a\x1b.boreal.v2.SendCopyResponse(\x01\x12@\n\x07Recover\x12\x19.boreal.v2.RecoverRequest\x1a\x1a.boreal.v2.RecoverResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -35,26 +35,26 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_CATALOGMANIFEST_STORESENTRY']._serialized_options = b'8\001'
   _globals['_STOREFILES_SETTINGSENTRY']._loaded_options = None
   _globals['_STOREFILES_SETTINGSENTRY']._serialized_options = b'8\001'
-  _globals['_CATALOGMANIFEST']._serialized_start=48
-  _globals['_CATALOGMANIFEST']._serialized_end=304
-  _globals['_CATALOGMANIFEST_STORE']._serialized_start=185
-  _globals['_CATALOGMANIFEST_STORE']._serialized_end=226
-  _globals['_CATALOGMANIFEST_STORESENTRY']._serialized_start=228
-  _globals['_CATALOGMANIFEST_STORESENTRY']._serialized_end=304
-  _globals['_STOREFILES']._serialized_start=307
-  _globals['_STOREFILES']._serialized_end=438
-  _globals['_STOREFILES_SETTINGSENTRY']._serialized_start=391
-  _globals['_STOREFILES_SETTINGSENTRY']._serialized_end=438
-  _globals['_COPYPART']._serialized_start=440
-  _globals['_COPYPART']._serialized_end=522
-  _globals['_FETCHCOPYREQUEST']._serialized_start=524
-  _globals['_FETCHCOPYREQUEST']._serialized_end=597
-  _globals['_SENDCOPYRESPONSE']._serialized_start=599
-  _globals['_SENDCOPYRESPONSE']._serialized_end=617
-  _globals['_RECOVERREQUEST']._serialized_start=619
-  _globals['_RECOVERREQUEST']._serialized_end=650
-  _globals['_RECOVERRESPONSE']._serialized_start=652
-  _globals['_RECOVERRESPONSE']._serialized_end=778
-  _globals['_RECOVERY']._serialized_start=781
-  _globals['_RECOVERY']._serialized_end=968
+  _globals['_CATALOGMANIFEST']._serialized_start=51
+  _globals['_CATALOGMANIFEST']._serialized_end=313
+  _globals['_CATALOGMANIFEST_STORE']._serialized_start=191
+  _globals['_CATALOGMANIFEST_STORE']._serialized_end=232
+  _globals['_CATALOGMANIFEST_STORESENTRY']._serialized_start=234
+  _globals['_CATALOGMANIFEST_STORESENTRY']._serialized_end=313
+  _globals['_STOREFILES']._serialized_start=316
+  _globals['_STOREFILES']._serialized_end=450
+  _globals['_STOREFILES_SETTINGSENTRY']._serialized_start=403
+  _globals['_STOREFILES_SETTINGSENTRY']._serialized_end=450
+  _globals['_COPYPART']._serialized_start=452
+  _globals['_COPYPART']._serialized_end=537
+  _globals['_FETCHCOPYREQUEST']._serialized_start=539
+  _globals['_FETCHCOPYREQUEST']._serialized_end=615
+  _globals['_SENDCOPYRESPONSE']._serialized_start=617
+  _globals['_SENDCOPYRESPONSE']._serialized_end=635
+  _globals['_RECOVERREQUEST']._serialized_start=637
+  _globals['_RECOVERREQUEST']._serialized_end=668
+  _globals['_RECOVERRESPONSE']._serialized_start=670
+  _globals['_RECOVERRESPONSE']._serialized_end=796
+  _globals['_RECOVERY']._serialized_start=799
+  _globals['_RECOVERY']._serialized_end=1004
 # @@protoc_insertion_point(module_scope)

@@ -36,17 +36,17 @@ class RecoveryStub(object):
             channel: A grpc.Channel.
         """
         self.FetchCopy = channel.unary_stream(
-                '/boreal.Recovery/FetchCopy',
+                '/boreal.v2.Recovery/FetchCopy',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_recovery__pb2.FetchCopyRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_recovery__pb2.CopyPart.FromString,
                 _registered_method=True)
         self.SendCopy = channel.stream_unary(
-                '/boreal.Recovery/SendCopy',
+                '/boreal.v2.Recovery/SendCopy',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_recovery__pb2.CopyPart.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_recovery__pb2.SendCopyResponse.FromString,
                 _registered_method=True)
         self.Recover = channel.unary_unary(
-                '/boreal.Recovery/Recover',
+                '/boreal.v2.Recovery/Recover',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_recovery__pb2.RecoverRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_recovery__pb2.RecoverResponse.FromString,
                 _registered_method=True)
@@ -101,9 +101,9 @@ def add_RecoveryServicer_to_server(servicer, server):
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
-            'boreal.Recovery', rpc_method_handlers)
+            'boreal.v2.Recovery', rpc_method_handlers)
     server.add_generic_rpc_handlers((generic_handler,))
-    server.add_registered_method_handlers('boreal.Recovery', rpc_method_handlers)
+    server.add_registered_method_handlers('boreal.v2.Recovery', rpc_method_handlers)
 
 
  # This class is part of an EXPERIMENTAL API.
@@ -125,7 +125,7 @@ class Recovery(object):
         return grpc.experimental.unary_stream(
             request,
             target,
-            '/boreal.Recovery/FetchCopy',
+            '/boreal.v2.Recovery/FetchCopy',
             boreal_dot_rpc_dot_generated_dot_recovery__pb2.FetchCopyRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_recovery__pb2.CopyPart.FromString,
             options,
@@ -152,7 +152,7 @@ class Recovery(object):
         return grpc.experimental.stream_unary(
             request_iterator,
             target,
-            '/boreal.Recovery/SendCopy',
+            '/boreal.v2.Recovery/SendCopy',
             boreal_dot_rpc_dot_generated_dot_recovery__pb2.CopyPart.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_recovery__pb2.SendCopyResponse.FromString,
             options,
@@ -179,7 +179,7 @@ class Recovery(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Recovery/Recover',
+            '/boreal.v2.Recovery/Recover',
             boreal_dot_rpc_dot_generated_dot_recovery__pb2.RecoverRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_recovery__pb2.RecoverResponse.FromString,
             options,

@@ -26,7 +26,7 @@ from boreal.rpc.generated import common_pb2 as boreal_dot_rpc_dot_generated_dot_
 from boreal.rpc.generated import storage_pb2 as boreal_dot_rpc_dot_generated_dot_storage__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n&boreal/rpc/generated/region_data.proto\x12\x06\x62oreal\x1a!boreal/rpc/generated/common.proto\x1a\"boreal/rpc/generated/storage.proto\"V\n\nDataSource\x12\x12\n\nglobal_uid\x18\x01 \x01(\t\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x10\n\x08snapshot\x18\x03 \x01(\t\x12\x14\n\x0csnapshot_uid\x18\x04 \x01(\t\"\x89\x02\n\x11SourceDescription\x12\x19\n\x11system_identifier\x18\x01 \x01(\x04\x12#\n\x07lineage\x18\x02 \x03(\x0b\x32\x12.boreal.EpochStart\x12\x0f\n\x07\x65nd_lsn\x18\x03 \x01(\x04\x12\x0e\n\x06\x65ngine\x18\x04 \x01(\t\x12\x11\n\tencrypted\x18\x05 \x01(\x08\x12\x14\n\x0csnapshot_uid\x18\x06 \x01(\t\x12\x39\n\x08settings\x18\x07 \x03(\x0b\x32\'.boreal.SourceDescription.SettingsEntry\x1a/\n\rSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\".\n\nCompressed\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\x12\x12\n\nsize_bytes\x18\x02 \x01(\r\"^\n\x10GetBundleRequest\x12\"\n\x06source\x18\x01 \x01(\x0b\x32\x12.boreal.DataSource\x12\x11\n\tafter_lsn\x18\x02 \x01(\x04\x12\x13\n\x0bmax_end_lsn\x18\x03 \x01(\x04\"H\n\x12GetContentsRequest\x12\"\n\x06source\x18\x01 \x01(\x0b\x32\x12.boreal.DataSource\x12\x0e\n\x06sha256\x18\x02 \x03(\x0c\">\n\x0c\x43ontentPiece\x12 \n\x04\x64\x61ta\x18\x01 \x01(\x0b\x32\x12.boreal.Compressed\x12\x0c\n\x04last\x18\x02 \x01(\x08\"F\n\x13GetBaseImageRequest\x12\"\n\x06source\x18\x01 \x01(\x0b\x32\x12.boreal.DataSource\x12\x0b\n\x03lsn\x18\x02 \x01(\x04\"F\n\x0e\x42\x61seImagePiece\x12\x1f\n\x03run\x18\x01 \x01(\x0b\x32\x12.boreal.Compressed\x12\x13\n\x0btotal_bytes\x18\x02 \x01(\x04\"\xdd\x01\n\x06WalAck\x12\"\n\x06source\x18\x01 \x01(\x0b\x32\x12.boreal.DataSource\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\x10\n\x08\x66rom_lsn\x18\x03 \x01(\x04\x12\x11\n\tvolume_id\x18\x04 \x01(\t\x12\x13\n\x0b\x64urable_lsn\x18\x05 \x01(\x04\x12\x0f\n\x07seeding\x18\x06 \x01(\x08\x12\x11\n\timage_lsn\x18\x07 \x01(\x04\x12\x18\n\x0boldest_xmin\x18\x08 \x01(\x04H\x00\x88\x01\x01\x12\x18\n\x10\x63omplete_unix_us\x18\t \x01(\x04\x42\x0e\n\x0c_oldest_xmin\"\x80\x01\n\x08WalFrame\x12\x11\n\tstart_lsn\x18\x01 \x01(\x04\x12\x1f\n\x03wal\x18\x02 \x01(\x0b\x32\x12.boreal.Compressed\x12\x18\n\x10\x63omplete_unix_us\x18\x03 \x01(\x04\x12\x16\n\x0esource_end_lsn\x18\x04 \x01(\x04\x12\x0e\n\x06lag_us\x18\x05 \x01(\x04\x32\xc3\x02\n\nRegionData\x12\x39\n\x08\x44\x65scribe\x12\x12.boreal.DataSource\x1a\x19.boreal.SourceDescription\x12=\n\tGetBundle\x12\x18.boreal.GetBundleRequest\x1a\x16.boreal.BundleManifest\x12\x41\n\x0bGetContents\x12\x1a.boreal.GetContentsRequest\x1a\x14.boreal.ContentPiece0\x01\x12\x45\n\x0cGetBaseImage\x12\x1b.boreal.GetBaseImageRequest\x1a\x16.boreal.BaseImagePiece0\x01\x12\x31\n\tStreamWal\x12\x0e.boreal.WalAck\x1a\x10.boreal.WalFrame(\x01\x30\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n&boreal/rpc/generated/region_data.proto\x12\tboreal.v2\x1a!boreal/rpc/generated/common.proto\x1a\"boreal/rpc/generated/storage.proto\"V\n\nDataSource\x12\x12\n\nglobal_uid\x18\x01 \x01(\t\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x10\n\x08snapshot\x18\x03 \x01(\t\x12\x14\n\x0csnapshot_uid\x18\x04 \x01(\t\"\x8f\x02\n\x11SourceDescription\x12\x19\n\x11system_identifier\x18\x01 \x01(\x04\x12&\n\x07lineage\x18\x02 \x03(\x0b\x32\x15.boreal.v2.EpochStart\x12\x0f\n\x07\x65nd_lsn\x18\x03 \x01(\x04\x12\x0e\n\x06\x65ngine\x18\x04 \x01(\t\x12\x11\n\tencrypted\x18\x05 \x01(\x08\x12\x14\n\x0csnapshot_uid\x18\x06 \x01(\t\x12<\n\x08settings\x18\x07 \x03(\x0b\x32*.boreal.v2.SourceDescription.SettingsEntry\x1a/\n\rSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\".\n\nCompressed\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\x12\x12\n\nsize_bytes\x18\x02 \x01(\r\"a\n\x10GetBundleRequest\x12%\n\x06source\x18\x01 \x01(\x0b\x32\x15.boreal.v2.DataSource\x12\x11\n\tafter_lsn\x18\x02 \x01(\x04\x12\x13\n\x0bmax_end_lsn\x18\x03 \x01(\x04\"K\n\x12GetContentsRequest\x12%\n\x06source\x18\x01 \x01(\x0b\x32\x15.boreal.v2.DataSource\x12\x0e\n\x06sha256\x18\x02 \x03(\x0c\"A\n\x0c\x43ontentPiece\x12#\n\x04\x64\x61ta\x18\x01 \x01(\x0b\x32\x15.boreal.v2.Compressed\x12\x0c\n\x04last\x18\x02 \x01(\x08\"I\n\x13GetBaseImageRequest\x12%\n\x06source\x18\x01 \x01(\x0b\x32\x15.boreal.v2.DataSource\x12\x0b\n\x03lsn\x18\x02 \x01(\x04\"I\n\x0e\x42\x61seImagePiece\x12\"\n\x03run\x18\x01 \x01(\x0b\x32\x15.boreal.v2.Compressed\x12\x13\n\x0btotal_bytes\x18\x02 \x01(\x04\"\xe0\x01\n\x06WalAck\x12%\n\x06source\x18\x01 \x01(\x0b\x32\x15.boreal.v2.DataSource\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\x10\n\x08\x66rom_lsn\x18\x03 \x01(\x04\x12\x11\n\tvolume_id\x18\x04 \x01(\t\x12\x13\n\x0b\x64urable_lsn\x18\x05 \x01(\x04\x12\x0f\n\x07seeding\x18\x06 \x01(\x08\x12\x11\n\timage_lsn\x18\x07 \x01(\x04\x12\x18\n\x0boldest_xmin\x18\x08 \x01(\x04H\x00\x88\x01\x01\x12\x18\n\x10\x63omplete_unix_us\x18\t \x01(\x04\x42\x0e\n\x0c_oldest_xmin\"\x83\x01\n\x08WalFrame\x12\x11\n\tstart_lsn\x18\x01 \x01(\x04\x12\"\n\x03wal\x18\x02 \x01(\x0b\x32\x15.boreal.v2.Compressed\x12\x18\n\x10\x63omplete_unix_us\x18\x03 \x01(\x04\x12\x16\n\x0esource_end_lsn\x18\x04 \x01(\x04\x12\x0e\n\x06lag_us\x18\x05 \x01(\x04\x32\xe1\x02\n\nRegionData\x12?\n\x08\x44\x65scribe\x12\x15.boreal.v2.DataSource\x1a\x1c.boreal.v2.SourceDescription\x12\x43\n\tGetBundle\x12\x1b.boreal.v2.GetBundleRequest\x1a\x19.boreal.v2.BundleManifest\x12G\n\x0bGetContents\x12\x1d.boreal.v2.GetContentsRequest\x1a\x17.boreal.v2.ContentPiece0\x01\x12K\n\x0cGetBaseImage\x12\x1e.boreal.v2.GetBaseImageRequest\x1a\x19.boreal.v2.BaseImagePiece0\x01\x12\x37\n\tStreamWal\x12\x11.boreal.v2.WalAck\x1a\x13.boreal.v2.WalFrame(\x01\x30\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -35,28 +35,28 @@ if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_SOURCEDESCRIPTION_SETTINGSENTRY']._loaded_options = None
   _globals['_SOURCEDESCRIPTION_SETTINGSENTRY']._serialized_options = b'8\001'
-  _globals['_DATASOURCE']._serialized_start=121
-  _globals['_DATASOURCE']._serialized_end=207
-  _globals['_SOURCEDESCRIPTION']._serialized_start=210
-  _globals['_SOURCEDESCRIPTION']._serialized_end=475
-  _globals['_SOURCEDESCRIPTION_SETTINGSENTRY']._serialized_start=428
-  _globals['_SOURCEDESCRIPTION_SETTINGSENTRY']._serialized_end=475
-  _globals['_COMPRESSED']._serialized_start=477
-  _globals['_COMPRESSED']._serialized_end=523
-  _globals['_GETBUNDLEREQUEST']._serialized_start=525
-  _globals['_GETBUNDLEREQUEST']._serialized_end=619
-  _globals['_GETCONTENTSREQUEST']._serialized_start=621
-  _globals['_GETCONTENTSREQUEST']._serialized_end=693
-  _globals['_CONTENTPIECE']._serialized_start=695
-  _globals['_CONTENTPIECE']._serialized_end=757
-  _globals['_GETBASEIMAGEREQUEST']._serialized_start=759
-  _globals['_GETBASEIMAGEREQUEST']._serialized_end=829
-  _globals['_BASEIMAGEPIECE']._serialized_start=831
-  _globals['_BASEIMAGEPIECE']._serialized_end=901
-  _globals['_WALACK']._serialized_start=904
-  _globals['_WALACK']._serialized_end=1125
-  _globals['_WALFRAME']._serialized_start=1128
-  _globals['_WALFRAME']._serialized_end=1256
-  _globals['_REGIONDATA']._serialized_start=1259
-  _globals['_REGIONDATA']._serialized_end=1582
+  _globals['_DATASOURCE']._serialized_start=124
+  _globals['_DATASOURCE']._serialized_end=210
+  _globals['_SOURCEDESCRIPTION']._serialized_start=213
+  _globals['_SOURCEDESCRIPTION']._serialized_end=484
+  _globals['_SOURCEDESCRIPTION_SETTINGSENTRY']._serialized_start=437
+  _globals['_SOURCEDESCRIPTION_SETTINGSENTRY']._serialized_end=484
+  _globals['_COMPRESSED']._serialized_start=486
+  _globals['_COMPRESSED']._serialized_end=532
+  _globals['_GETBUNDLEREQUEST']._serialized_start=534
+  _globals['_GETBUNDLEREQUEST']._serialized_end=631
+  _globals['_GETCONTENTSREQUEST']._serialized_start=633
+  _globals['_GETCONTENTSREQUEST']._serialized_end=708
+  _globals['_CONTENTPIECE']._serialized_start=710
+  _globals['_CONTENTPIECE']._serialized_end=775
+  _globals['_GETBASEIMAGEREQUEST']._serialized_start=777
+  _globals['_GETBASEIMAGEREQUEST']._serialized_end=850
+  _globals['_BASEIMAGEPIECE']._serialized_start=852
+  _globals['_BASEIMAGEPIECE']._serialized_end=925
+  _globals['_WALACK']._serialized_start=928
+  _globals['_WALACK']._serialized_end=1152
+  _globals['_WALFRAME']._serialized_start=1155
+  _globals['_WALFRAME']._serialized_end=1286
+  _globals['_REGIONDATA']._serialized_start=1289
+  _globals['_REGIONDATA']._serialized_end=1642
 # @@protoc_insertion_point(module_scope)

@@ -38,27 +38,27 @@ class RegionDataStub(object):
             channel: A grpc.Channel.
         """
         self.Describe = channel.unary_unary(
-                '/boreal.RegionData/Describe',
+                '/boreal.v2.RegionData/Describe',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_region__data__pb2.DataSource.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_region__data__pb2.SourceDescription.FromString,
                 _registered_method=True)
         self.GetBundle = channel.unary_unary(
-                '/boreal.RegionData/GetBundle',
+                '/boreal.v2.RegionData/GetBundle',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_region__data__pb2.GetBundleRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.BundleManifest.FromString,
                 _registered_method=True)
         self.GetContents = channel.unary_stream(
-                '/boreal.RegionData/GetContents',
+                '/boreal.v2.RegionData/GetContents',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_region__data__pb2.GetContentsRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_region__data__pb2.ContentPiece.FromString,
                 _registered_method=True)
         self.GetBaseImage = channel.unary_stream(
-                '/boreal.RegionData/GetBaseImage',
+                '/boreal.v2.RegionData/GetBaseImage',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_region__data__pb2.GetBaseImageRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_region__data__pb2.BaseImagePiece.FromString,
                 _registered_method=True)
         self.StreamWal = channel.stream_stream(
-                '/boreal.RegionData/StreamWal',
+                '/boreal.v2.RegionData/StreamWal',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_region__data__pb2.WalAck.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_region__data__pb2.WalFrame.FromString,
                 _registered_method=True)
@@ -135,9 +135,9 @@ def add_RegionDataServicer_to_server(servicer, server):
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
-            'boreal.RegionData', rpc_method_handlers)
+            'boreal.v2.RegionData', rpc_method_handlers)
     server.add_generic_rpc_handlers((generic_handler,))
-    server.add_registered_method_handlers('boreal.RegionData', rpc_method_handlers)
+    server.add_registered_method_handlers('boreal.v2.RegionData', rpc_method_handlers)
 
 
  # This class is part of an EXPERIMENTAL API.
@@ -160,7 +160,7 @@ class RegionData(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.RegionData/Describe',
+            '/boreal.v2.RegionData/Describe',
             boreal_dot_rpc_dot_generated_dot_region__data__pb2.DataSource.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_region__data__pb2.SourceDescription.FromString,
             options,
@@ -187,7 +187,7 @@ class RegionData(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.RegionData/GetBundle',
+            '/boreal.v2.RegionData/GetBundle',
             boreal_dot_rpc_dot_generated_dot_region__data__pb2.GetBundleRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.BundleManifest.FromString,
             options,
@@ -214,7 +214,7 @@ class RegionData(object):
         return grpc.experimental.unary_stream(
             request,
             target,
-            '/boreal.RegionData/GetContents',
+            '/boreal.v2.RegionData/GetContents',
             boreal_dot_rpc_dot_generated_dot_region__data__pb2.GetContentsRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_region__data__pb2.ContentPiece.FromString,
             options,
@@ -241,7 +241,7 @@ class RegionData(object):
         return grpc.experimental.unary_stream(
             request,
             target,
-            '/boreal.RegionData/GetBaseImage',
+            '/boreal.v2.RegionData/GetBaseImage',
             boreal_dot_rpc_dot_generated_dot_region__data__pb2.GetBaseImageRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_region__data__pb2.BaseImagePiece.FromString,
             options,
@@ -268,7 +268,7 @@ class RegionData(object):
         return grpc.experimental.stream_stream(
             request_iterator,
             target,
-            '/boreal.RegionData/StreamWal',
+            '/boreal.v2.RegionData/StreamWal',
             boreal_dot_rpc_dot_generated_dot_region__data__pb2.WalAck.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_region__data__pb2.WalFrame.FromString,
             options,

@@ -27,7 +27,7 @@ from boreal.rpc.generated import common_pb2 as boreal_dot_rpc_dot_generated_dot_
 from boreal.rpc.generated import regions_pb2 as boreal_dot_rpc_dot_generated_dot_regions__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n*boreal/rpc/generated/region_messages.proto\x12\x06\x62oreal\x1a\"boreal/rpc/generated/catalog.proto\x1a!boreal/rpc/generated/common.proto\x1a\"boreal/rpc/generated/regions.proto\"\xf6\x04\n\rRegionRequest\x12(\n\x04ping\x18\x01 \x01(\x0b\x32\x18.boreal.ListLinksRequestH\x00\x12\x31\n\x04list\x18\x02 \x01(\x0b\x32!.boreal.ListGlobalClustersRequestH\x00\x12\'\n\x07\x65ntries\x18\x03 \x01(\x0b\x32\x14.boreal.CatalogQueryH\x00\x12\'\n\x06\x63reate\x18\x04 \x01(\x0b\x32\x15.boreal.GlobalClusterH\x00\x12\'\n\x06\x64\x65lete\x18\x05 \x01(\x0b\x32\x15.boreal.GlobalClusterH\x00\x12(\n\x07release\x18\x06 \x01(\x0b\x32\x15.boreal.GlobalClusterH\x00\x12\'\n\x06modify\x18\x07 \x01(\x0b\x32\x15.boreal.GlobalClusterH\x00\x12$\n\x08\x65xchange\x18\x08 \x01(\x0b\x32\x10.boreal.ExchangeH\x00\x12#\n\x05leave\x18\t \x01(\x0b\x32\x12.boreal.MemberCallH\x00\x12&\n\x08\x66\x61ilover\x18\n \x01(\x0b\x32\x12.boreal.MemberCallH\x00\x12\x1c\n\x04join\x18\x0b \x01(\x0b\x32\x0c.boreal.JoinH\x00\x12$\n\x06remove\x18\x0c \x01(\x0b\x32\x12.boreal.MemberCallH\x00\x12(\n\nswitchover\x18\r \x01(\x0b\x32\x12.boreal.MemberCallH\x00\x12%\n\x07prepare\x18\x0e \x01(\x0b\x32\x12.boreal.MemberCallH\x00\x12*\n\x0c\x61wait_writer\x18\x0f \x01(\x0b\x32\x12.boreal.MemberCallH\x00\x42\x06\n\x04\x63\x61ll\"\xfd\x01\n\x0bRegionReply\x12\x1c\n\x05\x65rror\x18\x01 \x01(\x0b\x32\r.boreal.Error\x12,\n\x08\x63lusters\x18\x02 \x03(\x0b\x32\x1a.boreal.GlobalClusterState\x12\'\n\x07\x65ntries\x18\x03 \x01(\x0b\x32\x16.boreal.CatalogListing\x12\"\n\x08\x65xchange\x18\x04 \x01(\x0b\x32\x10.boreal.Exchange\x12\x1e\n\x06joined\x18\x05 \x01(\x0b\x32\x0e.boreal.Joined\x12\x11\n\tvolume_id\x18\x06 \x01(\t\x12\"\n\x06\x63hange\x18\x07 \x01(\x0b\x32\x12.boreal.RoleChange\"\xce\x02\n\x08\x45xchange\x12%\n\x06record\x18\x01 \x01(\x0b\x32\x15.boreal.GlobalCluster\x12\x14\n\x0creceiver_uid\x18\x02 \x01(\t\x12\x0c\n\x04gone\x18\x03 \x01(\x08\x12\"\n\x05state\x18\x04 \x01(\x0b\x32\x13.boreal.MemberState\x12\x30\n\x08settings\x18\x05 \x03(\x0b\x32\x1e.boreal.Exchange.SettingsEntry\x12\x31\n\x06\x63hange\x18\x06 \x01(\x0e\x32!.boreal.GlobalClusterState.Change\x12\x13\n\x0b\x66rom_region\x18\x07 \x01(\t\x12\x11\n\tto_region\x18\x08 \x01(\t\x12\x15\n\rpassword_salt\x18\t \x01(\t\x1a/\n\rSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"C\n\nMemberCall\x12%\n\x06record\x18\x01 \x01(\x0b\x32\x15.boreal.GlobalCluster\x12\x0e\n\x06region\x18\x02 \x01(\t\"h\n\x04Join\x12\x12\n\nglobal_uid\x18\x01 \x01(\t\x12\x1e\n\x06member\x18\x02 \x01(\x0b\x32\x0e.boreal.Member\x12\x0e\n\x06\x65ngine\x18\x03 \x01(\t\x12\x16\n\x0elinked_regions\x18\x04 \x03(\tJ\x04\x08\x05\x10\x06\"\xe3\x01\n\x06Joined\x12%\n\x06record\x18\x01 \x01(\x0b\x32\x15.boreal.GlobalCluster\x12.\n\x08settings\x18\x02 \x03(\x0b\x32\x1c.boreal.Joined.SettingsEntry\x12\x12\n\ncluster_id\x18\x03 \x01(\t\x12\r\n\x05\x66leet\x18\x04 \x01(\t\x12\x17\n\x0fmaster_password\x18\x05 \x01(\t\x12\x15\n\rpassword_salt\x18\x06 \x01(\t\x1a/\n\rSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"j\n\x0cRegionRecord\x12\x0e\n\x06region\x18\x01 \x01(\t\x12\x1b\n\x05links\x18\x02 \x03(\x0b\x32\x0c.boreal.Link\x12-\n\x0e\x65mpty_clusters\x18\x03 \x03(\x0b\x32\x15.boreal.GlobalClusterb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n*boreal/rpc/generated/region_messages.proto\x12\tboreal.v2\x1a\"boreal/rpc/generated/catalog.proto\x1a!boreal/rpc/generated/common.proto\x1a\"boreal/rpc/generated/regions.proto\"\xa3\x05\n\rRegionRequest\x12+\n\x04ping\x18\x01 \x01(\x0b\x32\x1b.boreal.v2.ListLinksRequestH\x00\x12\x34\n\x04list\x18\x02 \x01(\x0b\x32$.boreal.v2.ListGlobalClustersRequestH\x00\x12*\n\x07\x65ntries\x18\x03 \x01(\x0b\x32\x17.boreal.v2.CatalogQueryH\x00\x12*\n\x06\x63reate\x18\x04 \x01(\x0b\x32\x18.boreal.v2.GlobalClusterH\x00\x12*\n\x06\x64\x65lete\x18\x05 \x01(\x0b\x32\x18.boreal.v2.GlobalClusterH\x00\x12+\n\x07release\x18\x06 \x01(\x0b\x32\x18.boreal.v2.GlobalClusterH\x00\x12*\n\x06modify\x18\x07 \x01(\x0b\x32\x18.boreal.v2.GlobalClusterH\x00\x12\'\n\x08\x65xchange\x18\x08 \x01(\x0b\x32\x13.boreal.v2.ExchangeH\x00\x12&\n\x05leave\x18\t \x01(\x0b\x32\x15.boreal.v2.MemberCallH\x00\x12)\n\x08\x66\x61ilover\x18\n \x01(\x0b\x32\x15.boreal.v2.MemberCallH\x00\x12\x1f\n\x04join\x18\x0b \x01(\x0b\x32\x0f.boreal.v2.JoinH\x00\x12\'\n\x06remove\x18\x0c \x01(\x0b\x32\x15.boreal.v2.MemberCallH\x00\x12+\n\nswitchover\x18\r \x01(\x0b\x32\x15.boreal.v2.MemberCallH\x00\x12(\n\x07prepare\x18\x0e \x01(\x0b\x32\x15.boreal.v2.MemberCallH\x00\x12-\n\x0c\x61wait_writer\x18\x0f \x01(\x0b\x32\x15.boreal.v2.MemberCallH\x00\x42\x06\n\x04\x63\x61ll\"\x8f\x02\n\x0bRegionReply\x12\x1f\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x10.boreal.v2.Error\x12/\n\x08\x63lusters\x18\x02 \x03(\x0b\x32\x1d.boreal.v2.GlobalClusterState\x12*\n\x07\x65ntries\x18\x03 \x01(\x0b\x32\x19.boreal.v2.CatalogListing\x12%\n\x08\x65xchange\x18\x04 \x01(\x0b\x32\x13.boreal.v2.Exchange\x12!\n\x06joined\x18\x05 \x01(\x0b\x32\x11.boreal.v2.Joined\x12\x11\n\tvolume_id\x18\x06 \x01(\t\x12%\n\x06\x63hange\x18\x07 \x01(\x0b\x32\x15.boreal.v2.RoleChange\"\xda\x02\n\x08\x45xchange\x12(\n\x06record\x18\x01 \x01(\x0b\x32\x18.boreal.v2.GlobalCluster\x12\x14\n\x0creceiver_uid\x18\x02 \x01(\t\x12\x0c\n\x04gone\x18\x03 \x01(\x08\x12%\n\x05state\x18\x04 \x01(\x0b\x32\x16.boreal.v2.MemberState\x12\x33\n\x08settings\x18\x05 \x03(\x0b\x32!.boreal.v2.Exchange.SettingsEntry\x12\x34\n\x06\x63hange\x18\x06 \x01(\x0e\x32$.boreal.v2.GlobalClusterState.Change\x12\x13\n\x0b\x66rom_region\x18\x07 \x01(\t\x12\x11\n\tto_region\x18\x08 \x01(\t\x12\x15\n\rpassword_salt\x18\t \x01(\t\x1a/\n\rSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"F\n\nMemberCall\x12(\n\x06record\x18\x01 \x01(\x0b\x32\x18.boreal.v2.GlobalCluster\x12\x0e\n\x06region\x18\x02 \x01(\t\"k\n\x04Join\x12\x12\n\nglobal_uid\x18\x01 \x01(\t\x12!\n\x06member\x18\x02 \x01(\x0b\x32\x11.boreal.v2.Member\x12\x0e\n\x06\x65ngine\x18\x03 \x01(\t\x12\x16\n\x0elinked_regions\x18\x04 \x03(\tJ\x04\x08\x05\x10\x06\"\xe9\x01\n\x06Joined\x12(\n\x06record\x18\x01 \x01(\x0b\x32\x18.boreal.v2.GlobalCluster\x12\x31\n\x08settings\x18\x02 \x03(\x0b\x32\x1f.boreal.v2.Joined.SettingsEntry\x12\x12\n\ncluster_id\x18\x03 \x01(\t\x12\r\n\x05\x66leet\x18\x04 \x01(\t\x12\x17\n\x0fmaster_password\x18\x05 \x01(\t\x12\x15\n\rpassword_salt\x18\x06 \x01(\t\x1a/\n\rSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"p\n\x0cRegionRecord\x12\x0e\n\x06region\x18\x01 \x01(\t\x12\x1e\n\x05links\x18\x02 \x03(\x0b\x32\x0f.boreal.v2.Link\x12\x30\n\x0e\x65mpty_clusters\x18\x03 \x03(\x0b\x32\x18.boreal.v2.GlobalClusterb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -38,22 +38,22 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_EXCHANGE_SETTINGSENTRY']._serialized_options = b'8\001'
   _globals['_JOINED_SETTINGSENTRY']._loaded_options = None
   _globals['_JOINED_SETTINGSENTRY']._serialized_options = b'8\001'
-  _globals['_REGIONREQUEST']._serialized_start=162
-  _globals['_REGIONREQUEST']._serialized_end=792
-  _globals['_REGIONREPLY']._serialized_start=795
-  _globals['_REGIONREPLY']._serialized_end=1048
-  _globals['_EXCHANGE']._serialized_start=1051
-  _globals['_EXCHANGE']._serialized_end=1385
-  _globals['_EXCHANGE_SETTINGSENTRY']._serialized_start=1338
-  _globals['_EXCHANGE_SETTINGSENTRY']._serialized_end=1385
-  _globals['_MEMBERCALL']._serialized_start=1387
-  _globals['_MEMBERCALL']._serialized_end=1454
-  _globals['_JOIN']._serialized_start=1456
-  _globals['_JOIN']._serialized_end=1560
-  _globals['_JOINED']._serialized_start=1563
-  _globals['_JOINED']._serialized_end=1790
-  _globals['_JOINED_SETTINGSENTRY']._serialized_start=1338
-  _globals['_JOINED_SETTINGSENTRY']._serialized_end=1385
-  _globals['_REGIONRECORD']._serialized_start=1792
-  _globals['_REGIONRECORD']._serialized_end=1898
+  _globals['_REGIONREQUEST']._serialized_start=165
+  _globals['_REGIONREQUEST']._serialized_end=840
+  _globals['_REGIONREPLY']._serialized_start=843
+  _globals['_REGIONREPLY']._serialized_end=1114
+  _globals['_EXCHANGE']._serialized_start=1117
+  _globals['_EXCHANGE']._serialized_end=1463
+  _globals['_EXCHANGE_SETTINGSENTRY']._serialized_start=1416
+  _globals['_EXCHANGE_SETTINGSENTRY']._serialized_end=1463
+  _globals['_MEMBERCALL']._serialized_start=1465
+  _globals['_MEMBERCALL']._serialized_end=1535
+  _globals['_JOIN']._serialized_start=1537
+  _globals['_JOIN']._serialized_end=1644
+  _globals['_JOINED']._serialized_start=1647
+  _globals['_JOINED']._serialized_end=1880
+  _globals['_JOINED_SETTINGSENTRY']._serialized_start=1416
+  _globals['_JOINED_SETTINGSENTRY']._serialized_end=1463
+  _globals['_REGIONRECORD']._serialized_start=1882
+  _globals['_REGIONRECORD']._serialized_end=1994
 # @@protoc_insertion_point(module_scope)

@@ -24,17 +24,17 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n&boreal/rpc/generated/region_port.proto\x12\x06\x62oreal\"A\n\x08\x45nvelope\x12\x0e\n\x06region\x18\x01 \x01(\t\x12\x0c\n\x04\x62ody\x18\x02 \x01(\x0c\x12\x17\n\x0fmaster_password\x18\x03 \x01(\t\"/\n\x0bTunnelFrame\x12\x12\n\nglobal_uid\x18\x01 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x32q\n\nRegionPort\x12*\n\x04\x43\x61ll\x12\x10.boreal.Envelope\x1a\x10.boreal.Envelope\x12\x37\n\x07\x43onnect\x12\x13.boreal.TunnelFrame\x1a\x13.boreal.TunnelFrame(\x01\x30\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n&boreal/rpc/generated/region_port.proto\x12\tboreal.v2\"A\n\x08\x45nvelope\x12\x0e\n\x06region\x18\x01 \x01(\t\x12\x0c\n\x04\x62ody\x18\x02 \x01(\x0c\x12\x17\n\x0fmaster_password\x18\x03 \x01(\t\"/\n\x0bTunnelFrame\x12\x12\n\nglobal_uid\x18\x01 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x32}\n\nRegionPort\x12\x30\n\x04\x43\x61ll\x12\x13.boreal.v2.Envelope\x1a\x13.boreal.v2.Envelope\x12=\n\x07\x43onnect\x12\x16.boreal.v2.TunnelFrame\x1a\x16.boreal.v2.TunnelFrame(\x01\x30\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'boreal.rpc.generated.region_port_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_ENVELOPE']._serialized_start=50
-  _globals['_ENVELOPE']._serialized_end=115
-  _globals['_TUNNELFRAME']._serialized_start=117
-  _globals['_TUNNELFRAME']._serialized_end=164
-  _globals['_REGIONPORT']._serialized_start=166
-  _globals['_REGIONPORT']._serialized_end=279
+  _globals['_ENVELOPE']._serialized_start=53
+  _globals['_ENVELOPE']._serialized_end=118
+  _globals['_TUNNELFRAME']._serialized_start=120
+  _globals['_TUNNELFRAME']._serialized_end=167
+  _globals['_REGIONPORT']._serialized_start=169
+  _globals['_REGIONPORT']._serialized_end=294
 # @@protoc_insertion_point(module_scope)

@@ -35,12 +35,12 @@ class RegionPortStub(object):
             channel: A grpc.Channel.
         """
         self.Call = channel.unary_unary(
-                '/boreal.RegionPort/Call',
+                '/boreal.v2.RegionPort/Call',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.FromString,
                 _registered_method=True)
         self.Connect = channel.stream_stream(
-                '/boreal.RegionPort/Connect',
+                '/boreal.v2.RegionPort/Connect',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.TunnelFrame.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.TunnelFrame.FromString,
                 _registered_method=True)
@@ -79,9 +79,9 @@ def add_RegionPortServicer_to_server(servicer, server):
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
-            'boreal.RegionPort', rpc_method_handlers)
+            'boreal.v2.RegionPort', rpc_method_handlers)
     server.add_generic_rpc_handlers((generic_handler,))
-    server.add_registered_method_handlers('boreal.RegionPort', rpc_method_handlers)
+    server.add_registered_method_handlers('boreal.v2.RegionPort', rpc_method_handlers)
 
 
  # This class is part of an EXPERIMENTAL API.
@@ -102,7 +102,7 @@ class RegionPort(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.RegionPort/Call',
+            '/boreal.v2.RegionPort/Call',
             boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.FromString,
             options,
@@ -129,7 +129,7 @@ class RegionPort(object):
         return grpc.experimental.stream_stream(
             request_iterator,
             target,
-            '/boreal.RegionPort/Connect',
+            '/boreal.v2.RegionPort/Connect',
             boreal_dot_rpc_dot_generated_dot_region__port__pb2.TunnelFrame.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_region__port__pb2.TunnelFrame.FromString,
             options,

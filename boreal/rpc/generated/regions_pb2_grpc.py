@@ -36,72 +36,72 @@ class RegionsStub(object):
             channel: A grpc.Channel.
         """
         self.ListLinks = channel.unary_unary(
-                '/boreal.Regions/ListLinks',
+                '/boreal.v2.Regions/ListLinks',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.ListLinksRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.ListLinksResponse.FromString,
                 _registered_method=True)
         self.Invite = channel.unary_unary(
-                '/boreal.Regions/Invite',
+                '/boreal.v2.Regions/Invite',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.InviteRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.Link.FromString,
                 _registered_method=True)
         self.AddLink = channel.unary_unary(
-                '/boreal.Regions/AddLink',
+                '/boreal.v2.Regions/AddLink',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.Link.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.AddLinkResponse.FromString,
                 _registered_method=True)
         self.RemoveLink = channel.unary_unary(
-                '/boreal.Regions/RemoveLink',
+                '/boreal.v2.Regions/RemoveLink',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.RemoveLinkRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.RemoveLinkResponse.FromString,
                 _registered_method=True)
         self.ListEntries = channel.unary_unary(
-                '/boreal.Regions/ListEntries',
+                '/boreal.v2.Regions/ListEntries',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.ListEntriesRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogListing.FromString,
                 _registered_method=True)
         self.ListGlobalClusters = channel.unary_unary(
-                '/boreal.Regions/ListGlobalClusters',
+                '/boreal.v2.Regions/ListGlobalClusters',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.ListGlobalClustersRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.ListGlobalClustersResponse.FromString,
                 _registered_method=True)
         self.CreateGlobalCluster = channel.unary_unary(
-                '/boreal.Regions/CreateGlobalCluster',
+                '/boreal.v2.Regions/CreateGlobalCluster',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.GlobalCluster.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.GlobalClusterState.FromString,
                 _registered_method=True)
         self.ModifyGlobalCluster = channel.unary_unary(
-                '/boreal.Regions/ModifyGlobalCluster',
+                '/boreal.v2.Regions/ModifyGlobalCluster',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.GlobalCluster.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.GlobalClusterState.FromString,
                 _registered_method=True)
         self.DeleteGlobalCluster = channel.unary_unary(
-                '/boreal.Regions/DeleteGlobalCluster',
+                '/boreal.v2.Regions/DeleteGlobalCluster',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.GlobalClusterName.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.DeleteGlobalClusterResponse.FromString,
                 _registered_method=True)
         self.AddPrimary = channel.unary_unary(
-                '/boreal.Regions/AddPrimary',
+                '/boreal.v2.Regions/AddPrimary',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.AddPrimaryRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.GlobalClusterState.FromString,
                 _registered_method=True)
         self.Detach = channel.unary_unary(
-                '/boreal.Regions/Detach',
+                '/boreal.v2.Regions/Detach',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.MemberRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.GlobalClusterState.FromString,
                 _registered_method=True)
         self.Switchover = channel.unary_unary(
-                '/boreal.Regions/Switchover',
+                '/boreal.v2.Regions/Switchover',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.MemberRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.RoleChange.FromString,
                 _registered_method=True)
         self.Failover = channel.unary_unary(
-                '/boreal.Regions/Failover',
+                '/boreal.v2.Regions/Failover',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.MemberRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.RoleChange.FromString,
                 _registered_method=True)
         self.GetMasterPassword = channel.unary_unary(
-                '/boreal.Regions/GetMasterPassword',
+                '/boreal.v2.Regions/GetMasterPassword',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.GetMasterPasswordRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.GetMasterPasswordResponse.FromString,
                 _registered_method=True)
@@ -290,9 +290,9 @@ def add_RegionsServicer_to_server(servicer, server):
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
-            'boreal.Regions', rpc_method_handlers)
+            'boreal.v2.Regions', rpc_method_handlers)
     server.add_generic_rpc_handlers((generic_handler,))
-    server.add_registered_method_handlers('boreal.Regions', rpc_method_handlers)
+    server.add_registered_method_handlers('boreal.v2.Regions', rpc_method_handlers)
 
 
  # This class is part of an EXPERIMENTAL API.
@@ -313,7 +313,7 @@ class Regions(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Regions/ListLinks',
+            '/boreal.v2.Regions/ListLinks',
             boreal_dot_rpc_dot_generated_dot_regions__pb2.ListLinksRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_regions__pb2.ListLinksResponse.FromString,
             options,
@@ -340,7 +340,7 @@ class Regions(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Regions/Invite',
+            '/boreal.v2.Regions/Invite',
             boreal_dot_rpc_dot_generated_dot_regions__pb2.InviteRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_regions__pb2.Link.FromString,
             options,
@@ -367,7 +367,7 @@ class Regions(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Regions/AddLink',
+            '/boreal.v2.Regions/AddLink',
             boreal_dot_rpc_dot_generated_dot_regions__pb2.Link.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_regions__pb2.AddLinkResponse.FromString,
             options,
@@ -394,7 +394,7 @@ class Regions(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Regions/RemoveLink',
+            '/boreal.v2.Regions/RemoveLink',
             boreal_dot_rpc_dot_generated_dot_regions__pb2.RemoveLinkRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_regions__pb2.RemoveLinkResponse.FromString,
             options,
@@ -421,7 +421,7 @@ class Regions(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Regions/ListEntries',
+            '/boreal.v2.Regions/ListEntries',
             boreal_dot_rpc_dot_generated_dot_regions__pb2.ListEntriesRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogListing.FromString,
             options,
@@ -448,7 +448,7 @@ class Regions(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Regions/ListGlobalClusters',
+            '/boreal.v2.Regions/ListGlobalClusters',
             boreal_dot_rpc_dot_generated_dot_regions__pb2.ListGlobalClustersRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_regions__pb2.ListGlobalClustersResponse.FromString,
             options,
@@ -475,7 +475,7 @@ class Regions(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Regions/CreateGlobalCluster',
+            '/boreal.v2.Regions/CreateGlobalCluster',
             boreal_dot_rpc_dot_generated_dot_regions__pb2.GlobalCluster.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_regions__pb2.GlobalClusterState.FromString,
             options,
@@ -502,7 +502,7 @@ class Regions(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Regions/ModifyGlobalCluster',
+            '/boreal.v2.Regions/ModifyGlobalCluster',
             boreal_dot_rpc_dot_generated_dot_regions__pb2.GlobalCluster.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_regions__pb2.GlobalClusterState.FromString,
             options,
@@ -529,7 +529,7 @@ class Regions(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Regions/DeleteGlobalCluster',
+            '/boreal.v2.Regions/DeleteGlobalCluster',
             boreal_dot_rpc_dot_generated_dot_regions__pb2.GlobalClusterName.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_regions__pb2.DeleteGlobalClusterResponse.FromString,
             options,
@@ -556,7 +556,7 @@ class Regions(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Regions/AddPrimary',
+            '/boreal.v2.Regions/AddPrimary',
             boreal_dot_rpc_dot_generated_dot_regions__pb2.AddPrimaryRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_regions__pb2.GlobalClusterState.FromString,
             options,
@@ -583,7 +583,7 @@ class Regions(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Regions/Detach',
+            '/boreal.v2.Regions/Detach',
             boreal_dot_rpc_dot_generated_dot_regions__pb2.MemberRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_regions__pb2.GlobalClusterState.FromString,
             options,
@@ -610,7 +610,7 @@ class Regions(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Regions/Switchover',
+            '/boreal.v2.Regions/Switchover',
             boreal_dot_rpc_dot_generated_dot_regions__pb2.MemberRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_regions__pb2.RoleChange.FromString,
             options,
@@ -637,7 +637,7 @@ class Regions(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Regions/Failover',
+            '/boreal.v2.Regions/Failover',
             boreal_dot_rpc_dot_generated_dot_regions__pb2.MemberRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_regions__pb2.RoleChange.FromString,
             options,
@@ -664,7 +664,7 @@ class Regions(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Regions/GetMasterPassword',
+            '/boreal.v2.Regions/GetMasterPassword',
             boreal_dot_rpc_dot_generated_dot_regions__pb2.GetMasterPasswordRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_regions__pb2.GetMasterPasswordResponse.FromString,
             options,

@@ -36,52 +36,52 @@ class ReplicatorStub(object):
             channel: A grpc.Channel.
         """
         self.ListBackups = channel.unary_unary(
-                '/boreal.Replicator/ListBackups',
+                '/boreal.v2.Replicator/ListBackups',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.ListBackupsRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.BackupListing.FromString,
                 _registered_method=True)
         self.VerifyBackups = channel.unary_stream(
-                '/boreal.Replicator/VerifyBackups',
+                '/boreal.v2.Replicator/VerifyBackups',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.VerifyBackupsRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.Verification.FromString,
                 _registered_method=True)
         self.DeleteBackup = channel.unary_unary(
-                '/boreal.Replicator/DeleteBackup',
+                '/boreal.v2.Replicator/DeleteBackup',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.DeleteBackupRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.DeleteBackupResponse.FromString,
                 _registered_method=True)
         self.GrantAccess = channel.unary_unary(
-                '/boreal.Replicator/GrantAccess',
+                '/boreal.v2.Replicator/GrantAccess',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.GrantAccessRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.GrantAccessResponse.FromString,
                 _registered_method=True)
         self.GrantSource = channel.unary_unary(
-                '/boreal.Replicator/GrantSource',
+                '/boreal.v2.Replicator/GrantSource',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.SourceAccess.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.GrantAccessResponse.FromString,
                 _registered_method=True)
         self.GetAwsRecords = channel.unary_unary(
-                '/boreal.Replicator/GetAwsRecords',
+                '/boreal.v2.Replicator/GetAwsRecords',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.GetAwsRecordsRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.AwsRecordCopies.FromString,
                 _registered_method=True)
         self.PutAwsRecords = channel.unary_unary(
-                '/boreal.Replicator/PutAwsRecords',
+                '/boreal.v2.Replicator/PutAwsRecords',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.PutAwsRecordsRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.PutAwsRecordsResponse.FromString,
                 _registered_method=True)
         self.AdoptAwsRecords = channel.unary_unary(
-                '/boreal.Replicator/AdoptAwsRecords',
+                '/boreal.v2.Replicator/AdoptAwsRecords',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.AdoptAwsRecordsRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.PutAwsRecordsResponse.FromString,
                 _registered_method=True)
         self.CallRegion = channel.unary_unary(
-                '/boreal.Replicator/CallRegion',
+                '/boreal.v2.Replicator/CallRegion',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.FromString,
                 _registered_method=True)
         self.ConnectRegion = channel.stream_stream(
-                '/boreal.Replicator/ConnectRegion',
+                '/boreal.v2.Replicator/ConnectRegion',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.TunnelFrame.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.TunnelFrame.FromString,
                 _registered_method=True)
@@ -219,9 +219,9 @@ def add_ReplicatorServicer_to_server(servicer, server):
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
-            'boreal.Replicator', rpc_method_handlers)
+            'boreal.v2.Replicator', rpc_method_handlers)
     server.add_generic_rpc_handlers((generic_handler,))
-    server.add_registered_method_handlers('boreal.Replicator', rpc_method_handlers)
+    server.add_registered_method_handlers('boreal.v2.Replicator', rpc_method_handlers)
 
 
  # This class is part of an EXPERIMENTAL API.
@@ -242,7 +242,7 @@ class Replicator(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Replicator/ListBackups',
+            '/boreal.v2.Replicator/ListBackups',
             boreal_dot_rpc_dot_generated_dot_replicator__pb2.ListBackupsRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_replicator__pb2.BackupListing.FromString,
             options,
@@ -269,7 +269,7 @@ class Replicator(object):
         return grpc.experimental.unary_stream(
             request,
             target,
-            '/boreal.Replicator/VerifyBackups',
+            '/boreal.v2.Replicator/VerifyBackups',
             boreal_dot_rpc_dot_generated_dot_replicator__pb2.VerifyBackupsRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_replicator__pb2.Verification.FromString,
             options,
@@ -296,7 +296,7 @@ class Replicator(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Replicator/DeleteBackup',
+            '/boreal.v2.Replicator/DeleteBackup',
             boreal_dot_rpc_dot_generated_dot_replicator__pb2.DeleteBackupRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_replicator__pb2.DeleteBackupResponse.FromString,
             options,
@@ -323,7 +323,7 @@ class Replicator(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Replicator/GrantAccess',
+            '/boreal.v2.Replicator/GrantAccess',
             boreal_dot_rpc_dot_generated_dot_replicator__pb2.GrantAccessRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_replicator__pb2.GrantAccessResponse.FromString,
             options,
@@ -350,7 +350,7 @@ class Replicator(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Replicator/GrantSource',
+            '/boreal.v2.Replicator/GrantSource',
             boreal_dot_rpc_dot_generated_dot_replicator__pb2.SourceAccess.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_replicator__pb2.GrantAccessResponse.FromString,
             options,
@@ -377,7 +377,7 @@ class Replicator(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Replicator/GetAwsRecords',
+            '/boreal.v2.Replicator/GetAwsRecords',
             boreal_dot_rpc_dot_generated_dot_replicator__pb2.GetAwsRecordsRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_replicator__pb2.AwsRecordCopies.FromString,
             options,
@@ -404,7 +404,7 @@ class Replicator(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Replicator/PutAwsRecords',
+            '/boreal.v2.Replicator/PutAwsRecords',
             boreal_dot_rpc_dot_generated_dot_replicator__pb2.PutAwsRecordsRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_replicator__pb2.PutAwsRecordsResponse.FromString,
             options,
@@ -431,7 +431,7 @@ class Replicator(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Replicator/AdoptAwsRecords',
+            '/boreal.v2.Replicator/AdoptAwsRecords',
             boreal_dot_rpc_dot_generated_dot_replicator__pb2.AdoptAwsRecordsRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_replicator__pb2.PutAwsRecordsResponse.FromString,
             options,
@@ -458,7 +458,7 @@ class Replicator(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Replicator/CallRegion',
+            '/boreal.v2.Replicator/CallRegion',
             boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.FromString,
             options,
@@ -485,7 +485,7 @@ class Replicator(object):
         return grpc.experimental.stream_stream(
             request_iterator,
             target,
-            '/boreal.Replicator/ConnectRegion',
+            '/boreal.v2.Replicator/ConnectRegion',
             boreal_dot_rpc_dot_generated_dot_region__port__pb2.TunnelFrame.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_region__port__pb2.TunnelFrame.FromString,
             options,

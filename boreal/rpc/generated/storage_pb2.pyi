@@ -73,41 +73,6 @@ class CreateVolumeRequest(_message.Message):
 Global___CreateVolumeRequest: _TypeAlias = CreateVolumeRequest  # noqa: Y015
 
 @_typing.final
-class DropVolumeRequest(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    VOLUME_FIELD_NUMBER: _builtins.int
-    @_builtins.property
-    def volume(self) -> _common_pb2.VolumeRef: ...
-    def __init__(
-        self,
-        *,
-        volume: _common_pb2.VolumeRef | None = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["volume", b"volume"]  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["volume", b"volume"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___DropVolumeRequest: _TypeAlias = DropVolumeRequest  # noqa: Y015
-
-@_typing.final
-class DropVolumeResponse(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    def __init__(
-        self,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___DropVolumeResponse: _TypeAlias = DropVolumeResponse  # noqa: Y015
-
-@_typing.final
 class FenceRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -561,7 +526,7 @@ class ImportPagesRequest(_message.Message):
 
     @_builtins.property
     def compressed_pages(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
-        """Instead of `pages`, if IndexState.takes_compressed_pages: each is an LZ4 block that is shorter
+        """Instead of `pages`: each is an LZ4 block that is shorter
         than a page, or else the page. At most 1 MiB and 1,024 pages in a message.
         """
 
@@ -1515,7 +1480,6 @@ class IndexState(_message.Message):
     FLOOR_LSN_FIELD_NUMBER: _builtins.int
     POINTS_FIELD_NUMBER: _builtins.int
     BASE_FIELD_NUMBER: _builtins.int
-    TAKES_COMPRESSED_PAGES_FIELD_NUMBER: _builtins.int
     indexed_lsn: _builtins.int
     log_scl: _builtins.int
     failure: _builtins.str
@@ -1540,8 +1504,6 @@ class IndexState(_message.Message):
     """layers that wait for idle materialization"""
     floor_lsn: _builtins.int
     """the GC horizon: no page is read below it; 0: unknown"""
-    takes_compressed_pages: _builtins.bool
-    """in ImportPages; earlier releases would ignore them"""
     @_builtins.property
     def points(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
         """With `with_points`: what is pinned, by a branch's volume id or by "reader/NAME"."""
@@ -1568,11 +1530,10 @@ class IndexState(_message.Message):
         floor_lsn: _builtins.int = ...,
         points: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         base: Global___BaseVolume | None = ...,
-        takes_compressed_pages: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["base", b"base"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["base", b"base", "failure", b"failure", "floor_lsn", b"floor_lsn", "held", b"held", "indexed_lsn", b"indexed_lsn", "lag_bytes", b"lag_bytes", "layers", b"layers", "log_scl", b"log_scl", "longest_chain", b"longest_chain", "lowest_lsn", b"lowest_lsn", "points", b"points", "refused_pages", b"refused_pages", "retired_lsn", b"retired_lsn", "takes_compressed_pages", b"takes_compressed_pages", "unsettled", b"unsettled", "versions", b"versions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["base", b"base", "failure", b"failure", "floor_lsn", b"floor_lsn", "held", b"held", "indexed_lsn", b"indexed_lsn", "lag_bytes", b"lag_bytes", "layers", b"layers", "log_scl", b"log_scl", "longest_chain", b"longest_chain", "lowest_lsn", b"lowest_lsn", "points", b"points", "refused_pages", b"refused_pages", "retired_lsn", b"retired_lsn", "unsettled", b"unsettled", "versions", b"versions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

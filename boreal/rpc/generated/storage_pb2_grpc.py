@@ -38,47 +38,42 @@ class StorageLogStub(object):
             channel: A grpc.Channel.
         """
         self.CreateVolume = channel.unary_unary(
-                '/boreal.StorageLog/CreateVolume',
+                '/boreal.v2.StorageLog/CreateVolume',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.CreateVolumeRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.Position.FromString,
                 _registered_method=True)
-        self.DropVolume = channel.unary_unary(
-                '/boreal.StorageLog/DropVolume',
-                request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.DropVolumeRequest.SerializeToString,
-                response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.DropVolumeResponse.FromString,
-                _registered_method=True)
         self.Fence = channel.unary_unary(
-                '/boreal.StorageLog/Fence',
+                '/boreal.v2.StorageLog/Fence',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.FenceRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.Position.FromString,
                 _registered_method=True)
         self.Adopt = channel.unary_unary(
-                '/boreal.StorageLog/Adopt',
+                '/boreal.v2.StorageLog/Adopt',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.AdoptRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.Position.FromString,
                 _registered_method=True)
         self.Append = channel.stream_stream(
-                '/boreal.StorageLog/Append',
+                '/boreal.v2.StorageLog/Append',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.AppendRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.AppendResponse.FromString,
                 _registered_method=True)
         self.GetPosition = channel.unary_unary(
-                '/boreal.StorageLog/GetPosition',
+                '/boreal.v2.StorageLog/GetPosition',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.GetPositionRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.Position.FromString,
                 _registered_method=True)
         self.GetPositions = channel.unary_unary(
-                '/boreal.StorageLog/GetPositions',
+                '/boreal.v2.StorageLog/GetPositions',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.GetPositionsRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.GetPositionsResponse.FromString,
                 _registered_method=True)
         self.GetLog = channel.unary_stream(
-                '/boreal.StorageLog/GetLog',
+                '/boreal.v2.StorageLog/GetLog',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.GetLogRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.LogChunk.FromString,
                 _registered_method=True)
         self.DigestLog = channel.unary_unary(
-                '/boreal.StorageLog/DigestLog',
+                '/boreal.v2.StorageLog/DigestLog',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.GetLogRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.LogDigest.FromString,
                 _registered_method=True)
@@ -92,13 +87,6 @@ class StorageLogServicer(object):
 
     def CreateVolume(self, request, context):
         """Creates the empty segment of a new volume. Idempotent for equal arguments.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
-    def DropVolume(self, request, context):
-        """Removes a volume and everything stored for it. Idempotent.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -167,11 +155,6 @@ def add_StorageLogServicer_to_server(servicer, server):
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.CreateVolumeRequest.FromString,
                     response_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.Position.SerializeToString,
             ),
-            'DropVolume': grpc.unary_unary_rpc_method_handler(
-                    servicer.DropVolume,
-                    request_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.DropVolumeRequest.FromString,
-                    response_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.DropVolumeResponse.SerializeToString,
-            ),
             'Fence': grpc.unary_unary_rpc_method_handler(
                     servicer.Fence,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.FenceRequest.FromString,
@@ -209,9 +192,9 @@ def add_StorageLogServicer_to_server(servicer, server):
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
-            'boreal.StorageLog', rpc_method_handlers)
+            'boreal.v2.StorageLog', rpc_method_handlers)
     server.add_generic_rpc_handlers((generic_handler,))
-    server.add_registered_method_handlers('boreal.StorageLog', rpc_method_handlers)
+    server.add_registered_method_handlers('boreal.v2.StorageLog', rpc_method_handlers)
 
 
  # This class is part of an EXPERIMENTAL API.
@@ -235,36 +218,9 @@ class StorageLog(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.StorageLog/CreateVolume',
+            '/boreal.v2.StorageLog/CreateVolume',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.CreateVolumeRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.Position.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def DropVolume(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_unary(
-            request,
-            target,
-            '/boreal.StorageLog/DropVolume',
-            boreal_dot_rpc_dot_generated_dot_storage__pb2.DropVolumeRequest.SerializeToString,
-            boreal_dot_rpc_dot_generated_dot_storage__pb2.DropVolumeResponse.FromString,
             options,
             channel_credentials,
             insecure,
@@ -289,7 +245,7 @@ class StorageLog(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.StorageLog/Fence',
+            '/boreal.v2.StorageLog/Fence',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.FenceRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.Position.FromString,
             options,
@@ -316,7 +272,7 @@ class StorageLog(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.StorageLog/Adopt',
+            '/boreal.v2.StorageLog/Adopt',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.AdoptRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.Position.FromString,
             options,
@@ -343,7 +299,7 @@ class StorageLog(object):
         return grpc.experimental.stream_stream(
             request_iterator,
             target,
-            '/boreal.StorageLog/Append',
+            '/boreal.v2.StorageLog/Append',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.AppendRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.AppendResponse.FromString,
             options,
@@ -370,7 +326,7 @@ class StorageLog(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.StorageLog/GetPosition',
+            '/boreal.v2.StorageLog/GetPosition',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.GetPositionRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.Position.FromString,
             options,
@@ -397,7 +353,7 @@ class StorageLog(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.StorageLog/GetPositions',
+            '/boreal.v2.StorageLog/GetPositions',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.GetPositionsRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.GetPositionsResponse.FromString,
             options,
@@ -424,7 +380,7 @@ class StorageLog(object):
         return grpc.experimental.unary_stream(
             request,
             target,
-            '/boreal.StorageLog/GetLog',
+            '/boreal.v2.StorageLog/GetLog',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.GetLogRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.LogChunk.FromString,
             options,
@@ -451,7 +407,7 @@ class StorageLog(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.StorageLog/DigestLog',
+            '/boreal.v2.StorageLog/DigestLog',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.GetLogRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.LogDigest.FromString,
             options,
@@ -478,77 +434,77 @@ class StoragePagesStub(object):
             channel: A grpc.Channel.
         """
         self.ImportPages = channel.stream_unary(
-                '/boreal.StoragePages/ImportPages',
+                '/boreal.v2.StoragePages/ImportPages',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ImportPagesRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ImportPagesResponse.FromString,
                 _registered_method=True)
         self.PlanCopy = channel.unary_unary(
-                '/boreal.StoragePages/PlanCopy',
+                '/boreal.v2.StoragePages/PlanCopy',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.PlanCopyRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.PlanCopyResponse.FromString,
                 _registered_method=True)
         self.CopyPages = channel.unary_unary(
-                '/boreal.StoragePages/CopyPages',
+                '/boreal.v2.StoragePages/CopyPages',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.CopyPagesRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.CopyPagesResponse.FromString,
                 _registered_method=True)
         self.FetchPages = channel.unary_stream(
-                '/boreal.StoragePages/FetchPages',
+                '/boreal.v2.StoragePages/FetchPages',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.FetchPagesRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ImportPagesRequest.FromString,
                 _registered_method=True)
         self.ListChanges = channel.unary_unary(
-                '/boreal.StoragePages/ListChanges',
+                '/boreal.v2.StoragePages/ListChanges',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ListChangesRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ListChangesResponse.FromString,
                 _registered_method=True)
         self.PinCopy = channel.unary_unary(
-                '/boreal.StoragePages/PinCopy',
+                '/boreal.v2.StoragePages/PinCopy',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.PinCopyRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.PinCopyResponse.FromString,
                 _registered_method=True)
         self.ExportPages = channel.unary_stream(
-                '/boreal.StoragePages/ExportPages',
+                '/boreal.v2.StoragePages/ExportPages',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ExportPagesRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ImportPagesRequest.FromString,
                 _registered_method=True)
         self.TakeOverPages = channel.unary_unary(
-                '/boreal.StoragePages/TakeOverPages',
+                '/boreal.v2.StoragePages/TakeOverPages',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.TakeOverPagesRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.TakeOverPagesResponse.FromString,
                 _registered_method=True)
         self.DigestPages = channel.unary_unary(
-                '/boreal.StoragePages/DigestPages',
+                '/boreal.v2.StoragePages/DigestPages',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.DigestPagesRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.PageDigest.FromString,
                 _registered_method=True)
         self.ListRelations = channel.unary_stream(
-                '/boreal.StoragePages/ListRelations',
+                '/boreal.v2.StoragePages/ListRelations',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ListRelationsRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.RelationSizes.FromString,
                 _registered_method=True)
         self.KeepPoint = channel.unary_unary(
-                '/boreal.StoragePages/KeepPoint',
+                '/boreal.v2.StoragePages/KeepPoint',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.KeepPointRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.KeepPointResponse.FromString,
                 _registered_method=True)
         self.GrantLine = channel.unary_unary(
-                '/boreal.StoragePages/GrantLine',
+                '/boreal.v2.StoragePages/GrantLine',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.GrantLineRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.LineTicket.FromString,
                 _registered_method=True)
         self.GetIndexState = channel.unary_unary(
-                '/boreal.StoragePages/GetIndexState',
+                '/boreal.v2.StoragePages/GetIndexState',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.GetIndexStateRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.IndexState.FromString,
                 _registered_method=True)
         self.ScrubPages = channel.unary_unary(
-                '/boreal.StoragePages/ScrubPages',
+                '/boreal.v2.StoragePages/ScrubPages',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ScrubPagesRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ScrubPagesResponse.FromString,
                 _registered_method=True)
         self.GetPage = channel.unary_unary(
-                '/boreal.StoragePages/GetPage',
+                '/boreal.v2.StoragePages/GetPage',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.GetPageRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.Page.FromString,
                 _registered_method=True)
@@ -758,9 +714,9 @@ def add_StoragePagesServicer_to_server(servicer, server):
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
-            'boreal.StoragePages', rpc_method_handlers)
+            'boreal.v2.StoragePages', rpc_method_handlers)
     server.add_generic_rpc_handlers((generic_handler,))
-    server.add_registered_method_handlers('boreal.StoragePages', rpc_method_handlers)
+    server.add_registered_method_handlers('boreal.v2.StoragePages', rpc_method_handlers)
 
 
  # This class is part of an EXPERIMENTAL API.
@@ -784,7 +740,7 @@ class StoragePages(object):
         return grpc.experimental.stream_unary(
             request_iterator,
             target,
-            '/boreal.StoragePages/ImportPages',
+            '/boreal.v2.StoragePages/ImportPages',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.ImportPagesRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.ImportPagesResponse.FromString,
             options,
@@ -811,7 +767,7 @@ class StoragePages(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.StoragePages/PlanCopy',
+            '/boreal.v2.StoragePages/PlanCopy',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.PlanCopyRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.PlanCopyResponse.FromString,
             options,
@@ -838,7 +794,7 @@ class StoragePages(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.StoragePages/CopyPages',
+            '/boreal.v2.StoragePages/CopyPages',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.CopyPagesRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.CopyPagesResponse.FromString,
             options,
@@ -865,7 +821,7 @@ class StoragePages(object):
         return grpc.experimental.unary_stream(
             request,
             target,
-            '/boreal.StoragePages/FetchPages',
+            '/boreal.v2.StoragePages/FetchPages',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.FetchPagesRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.ImportPagesRequest.FromString,
             options,
@@ -892,7 +848,7 @@ class StoragePages(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.StoragePages/ListChanges',
+            '/boreal.v2.StoragePages/ListChanges',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.ListChangesRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.ListChangesResponse.FromString,
             options,
@@ -919,7 +875,7 @@ class StoragePages(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.StoragePages/PinCopy',
+            '/boreal.v2.StoragePages/PinCopy',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.PinCopyRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.PinCopyResponse.FromString,
             options,
@@ -946,7 +902,7 @@ class StoragePages(object):
         return grpc.experimental.unary_stream(
             request,
             target,
-            '/boreal.StoragePages/ExportPages',
+            '/boreal.v2.StoragePages/ExportPages',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.ExportPagesRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.ImportPagesRequest.FromString,
             options,
@@ -973,7 +929,7 @@ class StoragePages(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.StoragePages/TakeOverPages',
+            '/boreal.v2.StoragePages/TakeOverPages',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.TakeOverPagesRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.TakeOverPagesResponse.FromString,
             options,
@@ -1000,7 +956,7 @@ class StoragePages(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.StoragePages/DigestPages',
+            '/boreal.v2.StoragePages/DigestPages',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.DigestPagesRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.PageDigest.FromString,
             options,
@@ -1027,7 +983,7 @@ class StoragePages(object):
         return grpc.experimental.unary_stream(
             request,
             target,
-            '/boreal.StoragePages/ListRelations',
+            '/boreal.v2.StoragePages/ListRelations',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.ListRelationsRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.RelationSizes.FromString,
             options,
@@ -1054,7 +1010,7 @@ class StoragePages(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.StoragePages/KeepPoint',
+            '/boreal.v2.StoragePages/KeepPoint',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.KeepPointRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.KeepPointResponse.FromString,
             options,
@@ -1081,7 +1037,7 @@ class StoragePages(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.StoragePages/GrantLine',
+            '/boreal.v2.StoragePages/GrantLine',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.GrantLineRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.LineTicket.FromString,
             options,
@@ -1108,7 +1064,7 @@ class StoragePages(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.StoragePages/GetIndexState',
+            '/boreal.v2.StoragePages/GetIndexState',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.GetIndexStateRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.IndexState.FromString,
             options,
@@ -1135,7 +1091,7 @@ class StoragePages(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.StoragePages/ScrubPages',
+            '/boreal.v2.StoragePages/ScrubPages',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.ScrubPagesRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.ScrubPagesResponse.FromString,
             options,
@@ -1162,7 +1118,7 @@ class StoragePages(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.StoragePages/GetPage',
+            '/boreal.v2.StoragePages/GetPage',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.GetPageRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.Page.FromString,
             options,
@@ -1189,37 +1145,37 @@ class BundlesStub(object):
             channel: A grpc.Channel.
         """
         self.FindMissing = channel.unary_unary(
-                '/boreal.Bundles/FindMissing',
+                '/boreal.v2.Bundles/FindMissing',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.FindMissingRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.FindMissingResponse.FromString,
                 _registered_method=True)
         self.PutContent = channel.stream_unary(
-                '/boreal.Bundles/PutContent',
+                '/boreal.v2.Bundles/PutContent',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.PutContentRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.PutContentResponse.FromString,
                 _registered_method=True)
         self.PutManifest = channel.unary_unary(
-                '/boreal.Bundles/PutManifest',
+                '/boreal.v2.Bundles/PutManifest',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.PutManifestRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.PutManifestResponse.FromString,
                 _registered_method=True)
         self.GetManifest = channel.unary_unary(
-                '/boreal.Bundles/GetManifest',
+                '/boreal.v2.Bundles/GetManifest',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.GetManifestRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.BundleManifest.FromString,
                 _registered_method=True)
         self.GetContent = channel.unary_stream(
-                '/boreal.Bundles/GetContent',
+                '/boreal.v2.Bundles/GetContent',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.GetContentRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ContentChunk.FromString,
                 _registered_method=True)
         self.PutSlots = channel.unary_unary(
-                '/boreal.Bundles/PutSlots',
+                '/boreal.v2.Bundles/PutSlots',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.PutSlotsRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.PutSlotsResponse.FromString,
                 _registered_method=True)
         self.GetSlots = channel.unary_unary(
-                '/boreal.Bundles/GetSlots',
+                '/boreal.v2.Bundles/GetSlots',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.GetSlotsRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ReplicationSlots.FromString,
                 _registered_method=True)
@@ -1321,9 +1277,9 @@ def add_BundlesServicer_to_server(servicer, server):
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
-            'boreal.Bundles', rpc_method_handlers)
+            'boreal.v2.Bundles', rpc_method_handlers)
     server.add_generic_rpc_handlers((generic_handler,))
-    server.add_registered_method_handlers('boreal.Bundles', rpc_method_handlers)
+    server.add_registered_method_handlers('boreal.v2.Bundles', rpc_method_handlers)
 
 
  # This class is part of an EXPERIMENTAL API.
@@ -1347,7 +1303,7 @@ class Bundles(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Bundles/FindMissing',
+            '/boreal.v2.Bundles/FindMissing',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.FindMissingRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.FindMissingResponse.FromString,
             options,
@@ -1374,7 +1330,7 @@ class Bundles(object):
         return grpc.experimental.stream_unary(
             request_iterator,
             target,
-            '/boreal.Bundles/PutContent',
+            '/boreal.v2.Bundles/PutContent',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.PutContentRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.PutContentResponse.FromString,
             options,
@@ -1401,7 +1357,7 @@ class Bundles(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Bundles/PutManifest',
+            '/boreal.v2.Bundles/PutManifest',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.PutManifestRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.PutManifestResponse.FromString,
             options,
@@ -1428,7 +1384,7 @@ class Bundles(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Bundles/GetManifest',
+            '/boreal.v2.Bundles/GetManifest',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.GetManifestRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.BundleManifest.FromString,
             options,
@@ -1455,7 +1411,7 @@ class Bundles(object):
         return grpc.experimental.unary_stream(
             request,
             target,
-            '/boreal.Bundles/GetContent',
+            '/boreal.v2.Bundles/GetContent',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.GetContentRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.ContentChunk.FromString,
             options,
@@ -1482,7 +1438,7 @@ class Bundles(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Bundles/PutSlots',
+            '/boreal.v2.Bundles/PutSlots',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.PutSlotsRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.PutSlotsResponse.FromString,
             options,
@@ -1509,7 +1465,7 @@ class Bundles(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Bundles/GetSlots',
+            '/boreal.v2.Bundles/GetSlots',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.GetSlotsRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.ReplicationSlots.FromString,
             options,

@@ -46,8 +46,6 @@ class StorageLogStub:
     def __new__(cls, channel: _aio.Channel) -> StorageLogAsyncStub: ...
     CreateVolume: _grpc.UnaryUnaryMultiCallable[_storage_pb2.CreateVolumeRequest, _storage_pb2.Position]
     """Creates the empty segment of a new volume. Idempotent for equal arguments."""
-    DropVolume: _grpc.UnaryUnaryMultiCallable[_storage_pb2.DropVolumeRequest, _storage_pb2.DropVolumeResponse]
-    """Removes a volume and everything stored for it. Idempotent."""
     Fence: _grpc.UnaryUnaryMultiCallable[_storage_pb2.FenceRequest, _storage_pb2.Position]
     """Recovery step 1. Promises, durably, never again to accept anything of an older epoch. Repeating
     the promised epoch is answered the same way again. A fenced segment accepts nothing until the
@@ -83,8 +81,6 @@ class StorageLogAsyncStub(StorageLogStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     CreateVolume: _aio.UnaryUnaryMultiCallable[_storage_pb2.CreateVolumeRequest, _storage_pb2.Position]  # type: ignore[assignment]
     """Creates the empty segment of a new volume. Idempotent for equal arguments."""
-    DropVolume: _aio.UnaryUnaryMultiCallable[_storage_pb2.DropVolumeRequest, _storage_pb2.DropVolumeResponse]  # type: ignore[assignment]
-    """Removes a volume and everything stored for it. Idempotent."""
     Fence: _aio.UnaryUnaryMultiCallable[_storage_pb2.FenceRequest, _storage_pb2.Position]  # type: ignore[assignment]
     """Recovery step 1. Promises, durably, never again to accept anything of an older epoch. Repeating
     the promised epoch is answered the same way again. A fenced segment accepts nothing until the
@@ -123,14 +119,6 @@ class StorageLogServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_storage_pb2.Position, _abc.Awaitable[_storage_pb2.Position]]:
         """Creates the empty segment of a new volume. Idempotent for equal arguments."""
-
-    @_abc_1.abstractmethod
-    def DropVolume(
-        self,
-        request: _storage_pb2.DropVolumeRequest,
-        context: _ServicerContext,
-    ) -> _typing.Union[_storage_pb2.DropVolumeResponse, _abc.Awaitable[_storage_pb2.DropVolumeResponse]]:
-        """Removes a volume and everything stored for it. Idempotent."""
 
     @_abc_1.abstractmethod
     def Fence(

@@ -24,25 +24,25 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n$boreal/rpc/generated/warehouse.proto\x12\x06\x62oreal\".\n\x17ListIntegrationsRequest\x12\x13\n\x0bwith_tables\x18\x01 \x01(\x08\"K\n\x18ListIntegrationsResponse\x12/\n\x0cintegrations\x18\x01 \x03(\x0b\x32\x19.boreal.IntegrationStatus\"\xd4\x02\n\x11IntegrationStatus\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0f\n\x07\x63luster\x18\x03 \x01(\t\x12\x11\n\tnamespace\x18\x04 \x01(\t\x12\x13\n\x0biceberg_url\x18\x05 \x01(\t\x12\x13\n\x0b\x64\x61ta_filter\x18\x06 \x01(\t\x12.\n\x05state\x18\x07 \x01(\x0e\x32\x1f.boreal.IntegrationStatus.State\x12\r\n\x05\x65rror\x18\x08 \x01(\t\x12\x13\n\x06lag_ms\x18\t \x01(\x04H\x00\x88\x01\x01\x12%\n\x07streams\x18\n \x03(\x0b\x32\x14.boreal.StreamStatus\"Q\n\x05State\x12\x0c\n\x08\x43REATING\x10\x00\x12\n\n\x06\x41\x43TIVE\x10\x01\x12\x0b\n\x07SYNCING\x10\x02\x12\x13\n\x0fNEEDS_ATTENTION\x10\x03\x12\x0c\n\x08\x44\x45LETING\x10\x04\x42\t\n\x07_lag_ms\"\xdb\x02\n\x0cStreamStatus\x12\x17\n\x0fsource_database\x18\x01 \x01(\t\x12\x17\n\x0ftarget_database\x18\x02 \x01(\t\x12\x16\n\x0e\x61pplied_offset\x18\x03 \x01(\x04\x12\x1e\n\x16\x61pplied_commit_unix_ms\x18\x04 \x01(\x04\x12\x13\n\x06lag_ms\x18\x05 \x01(\x04H\x00\x88\x01\x01\x12\x17\n\x0f\x61pplied_changes\x18\x06 \x01(\x04\x12\x15\n\rsynced_tables\x18\x07 \x01(\r\x12\x15\n\rfailed_tables\x18\x08 \x01(\r\x12\x16\n\x0e\x63opying_tables\x18\t \x01(\r\x12#\n\x06tables\x18\n \x03(\x0b\x32\x13.boreal.TableStatus\x12.\n\x05state\x18\x0b \x01(\x0e\x32\x1f.boreal.IntegrationStatus.State\x12\r\n\x05\x65rror\x18\x0c \x01(\tB\t\n\x07_lag_ms\"\x90\x01\n\x0bTableStatus\x12\x0e\n\x06schema\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\r\n\x05state\x18\x03 \x01(\t\x12\x0e\n\x06reason\x18\x04 \x01(\t\x12\x17\n\x0f\x63hanged_unix_ms\x18\x05 \x01(\x04\x12\x13\n\x0b\x63opied_rows\x18\x06 \x01(\x04\x12\x16\n\x0e\x65stimated_rows\x18\x07 \x01(\x04\x32\x65\n\x0cIntegrations\x12U\n\x10ListIntegrations\x12\x1f.boreal.ListIntegrationsRequest\x1a .boreal.ListIntegrationsResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n$boreal/rpc/generated/warehouse.proto\x12\tboreal.v2\".\n\x17ListIntegrationsRequest\x12\x13\n\x0bwith_tables\x18\x01 \x01(\x08\"N\n\x18ListIntegrationsResponse\x12\x32\n\x0cintegrations\x18\x01 \x03(\x0b\x32\x1c.boreal.v2.IntegrationStatus\"\xda\x02\n\x11IntegrationStatus\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0f\n\x07\x63luster\x18\x03 \x01(\t\x12\x11\n\tnamespace\x18\x04 \x01(\t\x12\x13\n\x0biceberg_url\x18\x05 \x01(\t\x12\x13\n\x0b\x64\x61ta_filter\x18\x06 \x01(\t\x12\x31\n\x05state\x18\x07 \x01(\x0e\x32\".boreal.v2.IntegrationStatus.State\x12\r\n\x05\x65rror\x18\x08 \x01(\t\x12\x13\n\x06lag_ms\x18\t \x01(\x04H\x00\x88\x01\x01\x12(\n\x07streams\x18\n \x03(\x0b\x32\x17.boreal.v2.StreamStatus\"Q\n\x05State\x12\x0c\n\x08\x43REATING\x10\x00\x12\n\n\x06\x41\x43TIVE\x10\x01\x12\x0b\n\x07SYNCING\x10\x02\x12\x13\n\x0fNEEDS_ATTENTION\x10\x03\x12\x0c\n\x08\x44\x45LETING\x10\x04\x42\t\n\x07_lag_ms\"\xe1\x02\n\x0cStreamStatus\x12\x17\n\x0fsource_database\x18\x01 \x01(\t\x12\x17\n\x0ftarget_database\x18\x02 \x01(\t\x12\x16\n\x0e\x61pplied_offset\x18\x03 \x01(\x04\x12\x1e\n\x16\x61pplied_commit_unix_ms\x18\x04 \x01(\x04\x12\x13\n\x06lag_ms\x18\x05 \x01(\x04H\x00\x88\x01\x01\x12\x17\n\x0f\x61pplied_changes\x18\x06 \x01(\x04\x12\x15\n\rsynced_tables\x18\x07 \x01(\r\x12\x15\n\rfailed_tables\x18\x08 \x01(\r\x12\x16\n\x0e\x63opying_tables\x18\t \x01(\r\x12&\n\x06tables\x18\n \x03(\x0b\x32\x16.boreal.v2.TableStatus\x12\x31\n\x05state\x18\x0b \x01(\x0e\x32\".boreal.v2.IntegrationStatus.State\x12\r\n\x05\x65rror\x18\x0c \x01(\tB\t\n\x07_lag_ms\"\x90\x01\n\x0bTableStatus\x12\x0e\n\x06schema\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\r\n\x05state\x18\x03 \x01(\t\x12\x0e\n\x06reason\x18\x04 \x01(\t\x12\x17\n\x0f\x63hanged_unix_ms\x18\x05 \x01(\x04\x12\x13\n\x0b\x63opied_rows\x18\x06 \x01(\x04\x12\x16\n\x0e\x65stimated_rows\x18\x07 \x01(\x04\x32k\n\x0cIntegrations\x12[\n\x10ListIntegrations\x12\".boreal.v2.ListIntegrationsRequest\x1a#.boreal.v2.ListIntegrationsResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'boreal.rpc.generated.warehouse_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_LISTINTEGRATIONSREQUEST']._serialized_start=48
-  _globals['_LISTINTEGRATIONSREQUEST']._serialized_end=94
-  _globals['_LISTINTEGRATIONSRESPONSE']._serialized_start=96
-  _globals['_LISTINTEGRATIONSRESPONSE']._serialized_end=171
-  _globals['_INTEGRATIONSTATUS']._serialized_start=174
-  _globals['_INTEGRATIONSTATUS']._serialized_end=514
-  _globals['_INTEGRATIONSTATUS_STATE']._serialized_start=422
-  _globals['_INTEGRATIONSTATUS_STATE']._serialized_end=503
-  _globals['_STREAMSTATUS']._serialized_start=517
-  _globals['_STREAMSTATUS']._serialized_end=864
-  _globals['_TABLESTATUS']._serialized_start=867
-  _globals['_TABLESTATUS']._serialized_end=1011
-  _globals['_INTEGRATIONS']._serialized_start=1013
-  _globals['_INTEGRATIONS']._serialized_end=1114
+  _globals['_LISTINTEGRATIONSREQUEST']._serialized_start=51
+  _globals['_LISTINTEGRATIONSREQUEST']._serialized_end=97
+  _globals['_LISTINTEGRATIONSRESPONSE']._serialized_start=99
+  _globals['_LISTINTEGRATIONSRESPONSE']._serialized_end=177
+  _globals['_INTEGRATIONSTATUS']._serialized_start=180
+  _globals['_INTEGRATIONSTATUS']._serialized_end=526
+  _globals['_INTEGRATIONSTATUS_STATE']._serialized_start=434
+  _globals['_INTEGRATIONSTATUS_STATE']._serialized_end=515
+  _globals['_STREAMSTATUS']._serialized_start=529
+  _globals['_STREAMSTATUS']._serialized_end=882
+  _globals['_TABLESTATUS']._serialized_start=885
+  _globals['_TABLESTATUS']._serialized_end=1029
+  _globals['_INTEGRATIONS']._serialized_start=1031
+  _globals['_INTEGRATIONS']._serialized_end=1138
 # @@protoc_insertion_point(module_scope)

@@ -35,7 +35,7 @@ class IntegrationsStub(object):
             channel: A grpc.Channel.
         """
         self.ListIntegrations = channel.unary_unary(
-                '/boreal.Integrations/ListIntegrations',
+                '/boreal.v2.Integrations/ListIntegrations',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_warehouse__pb2.ListIntegrationsRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_warehouse__pb2.ListIntegrationsResponse.FromString,
                 _registered_method=True)
@@ -60,9 +60,9 @@ def add_IntegrationsServicer_to_server(servicer, server):
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
-            'boreal.Integrations', rpc_method_handlers)
+            'boreal.v2.Integrations', rpc_method_handlers)
     server.add_generic_rpc_handlers((generic_handler,))
-    server.add_registered_method_handlers('boreal.Integrations', rpc_method_handlers)
+    server.add_registered_method_handlers('boreal.v2.Integrations', rpc_method_handlers)
 
 
  # This class is part of an EXPERIMENTAL API.
@@ -83,7 +83,7 @@ class Integrations(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Integrations/ListIntegrations',
+            '/boreal.v2.Integrations/ListIntegrations',
             boreal_dot_rpc_dot_generated_dot_warehouse__pb2.ListIntegrationsRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_warehouse__pb2.ListIntegrationsResponse.FromString,
             options,

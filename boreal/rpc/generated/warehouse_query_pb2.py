@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n*boreal/rpc/generated/warehouse_query.proto\x12\x06\x62oreal\"J\n\x0bQueryTarget\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x16\n\x0e\x66irst_database\x18\x02 \x01(\t\x12\x10\n\x08\x64\x61tabase\x18\x03 \x01(\t\"\xd3\x01\n\x0e\x45xecuteRequest\x12#\n\x06target\x18\x01 \x01(\x0b\x32\x13.boreal.QueryTarget\x12\x0c\n\x04sqls\x18\x02 \x03(\t\x12:\n\nparameters\x18\x03 \x03(\x0b\x32&.boreal.ExecuteRequest.ParametersEntry\x12\x1f\n\x17\x61llow_unused_parameters\x18\x04 \x01(\x08\x1a\x31\n\x0fParametersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xa1\x01\n\x0c\x45xecuteEvent\x12\x11\n\x07started\x18\x01 \x01(\rH\x00\x12(\n\x07\x63olumns\x18\x02 \x01(\x0b\x32\x15.boreal.ResultColumnsH\x00\x12\"\n\x04rows\x18\x03 \x01(\x0b\x32\x12.boreal.ResultRowsH\x00\x12\x12\n\x08\x66inished\x18\x04 \x01(\x03H\x00\x12\x13\n\tcancelled\x18\x05 \x01(\x08H\x00\x42\x07\n\x05\x65vent\"6\n\rResultColumns\x12%\n\x07\x63olumns\x18\x01 \x03(\x0b\x32\x14.boreal.ResultColumn\"L\n\x0cResultColumn\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04type\x18\x02 \x01(\t\x12\x11\n\tprecision\x18\x03 \x01(\r\x12\r\n\x05scale\x18\x04 \x01(\r\")\n\nResultRows\x12\r\n\x05\x63ount\x18\x01 \x01(\r\x12\x0c\n\x04json\x18\x02 \x01(\x0c\"\xf3\x01\n\x12ListObjectsRequest\x12#\n\x06target\x18\x01 \x01(\x0b\x32\x13.boreal.QueryTarget\x12-\n\x04kind\x18\x02 \x01(\x0e\x32\x1f.boreal.ListObjectsRequest.Kind\x12\x16\n\x0eschema_pattern\x18\x03 \x01(\t\x12\x15\n\rtable_pattern\x18\x04 \x01(\t\x12\x0e\n\x06offset\x18\x05 \x01(\x04\x12\r\n\x05limit\x18\x06 \x01(\r\";\n\x04Kind\x12\r\n\tDATABASES\x10\x00\x12\x0b\n\x07SCHEMAS\x10\x01\x12\n\n\x06TABLES\x10\x02\x12\x0b\n\x07\x43OLUMNS\x10\x03\"\xd2\x01\n\x13ListObjectsResponse\x12\x33\n\x07objects\x18\x01 \x03(\x0b\x32\".boreal.ListObjectsResponse.Object\x1a\x85\x01\n\x06Object\x12\x10\n\x08\x64\x61tabase\x18\x01 \x01(\t\x12\x0e\n\x06schema\x18\x02 \x01(\t\x12\r\n\x05table\x18\x03 \x01(\t\x12\x0f\n\x07is_view\x18\x04 \x01(\x08\x12$\n\x06\x63olumn\x18\x05 \x01(\x0b\x32\x14.boreal.ResultColumn\x12\x13\n\x0bis_nullable\x18\x06 \x01(\x08\")\n\x14\x44ropNamespaceRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\"\x17\n\x15\x44ropNamespaceResponse2\xdc\x01\n\x07Queries\x12;\n\x07\x45xecute\x12\x16.boreal.ExecuteRequest\x1a\x14.boreal.ExecuteEvent(\x01\x30\x01\x12\x46\n\x0bListObjects\x12\x1a.boreal.ListObjectsRequest\x1a\x1b.boreal.ListObjectsResponse\x12L\n\rDropNamespace\x12\x1c.boreal.DropNamespaceRequest\x1a\x1d.boreal.DropNamespaceResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n*boreal/rpc/generated/warehouse_query.proto\x12\tboreal.v2\"J\n\x0bQueryTarget\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x16\n\x0e\x66irst_database\x18\x02 \x01(\t\x12\x10\n\x08\x64\x61tabase\x18\x03 \x01(\t\"\xd9\x01\n\x0e\x45xecuteRequest\x12&\n\x06target\x18\x01 \x01(\x0b\x32\x16.boreal.v2.QueryTarget\x12\x0c\n\x04sqls\x18\x02 \x03(\t\x12=\n\nparameters\x18\x03 \x03(\x0b\x32).boreal.v2.ExecuteRequest.ParametersEntry\x12\x1f\n\x17\x61llow_unused_parameters\x18\x04 \x01(\x08\x1a\x31\n\x0fParametersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xa7\x01\n\x0c\x45xecuteEvent\x12\x11\n\x07started\x18\x01 \x01(\rH\x00\x12+\n\x07\x63olumns\x18\x02 \x01(\x0b\x32\x18.boreal.v2.ResultColumnsH\x00\x12%\n\x04rows\x18\x03 \x01(\x0b\x32\x15.boreal.v2.ResultRowsH\x00\x12\x12\n\x08\x66inished\x18\x04 \x01(\x03H\x00\x12\x13\n\tcancelled\x18\x05 \x01(\x08H\x00\x42\x07\n\x05\x65vent\"9\n\rResultColumns\x12(\n\x07\x63olumns\x18\x01 \x03(\x0b\x32\x17.boreal.v2.ResultColumn\"L\n\x0cResultColumn\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04type\x18\x02 \x01(\t\x12\x11\n\tprecision\x18\x03 \x01(\r\x12\r\n\x05scale\x18\x04 \x01(\r\")\n\nResultRows\x12\r\n\x05\x63ount\x18\x01 \x01(\r\x12\x0c\n\x04json\x18\x02 \x01(\x0c\"\xf9\x01\n\x12ListObjectsRequest\x12&\n\x06target\x18\x01 \x01(\x0b\x32\x16.boreal.v2.QueryTarget\x12\x30\n\x04kind\x18\x02 \x01(\x0e\x32\".boreal.v2.ListObjectsRequest.Kind\x12\x16\n\x0eschema_pattern\x18\x03 \x01(\t\x12\x15\n\rtable_pattern\x18\x04 \x01(\t\x12\x0e\n\x06offset\x18\x05 \x01(\x04\x12\r\n\x05limit\x18\x06 \x01(\r\";\n\x04Kind\x12\r\n\tDATABASES\x10\x00\x12\x0b\n\x07SCHEMAS\x10\x01\x12\n\n\x06TABLES\x10\x02\x12\x0b\n\x07\x43OLUMNS\x10\x03\"\xd8\x01\n\x13ListObjectsResponse\x12\x36\n\x07objects\x18\x01 \x03(\x0b\x32%.boreal.v2.ListObjectsResponse.Object\x1a\x88\x01\n\x06Object\x12\x10\n\x08\x64\x61tabase\x18\x01 \x01(\t\x12\x0e\n\x06schema\x18\x02 \x01(\t\x12\r\n\x05table\x18\x03 \x01(\t\x12\x0f\n\x07is_view\x18\x04 \x01(\x08\x12\'\n\x06\x63olumn\x18\x05 \x01(\x0b\x32\x17.boreal.v2.ResultColumn\x12\x13\n\x0bis_nullable\x18\x06 \x01(\x08\")\n\x14\x44ropNamespaceRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\"\x17\n\x15\x44ropNamespaceResponse2\xee\x01\n\x07Queries\x12\x41\n\x07\x45xecute\x12\x19.boreal.v2.ExecuteRequest\x1a\x17.boreal.v2.ExecuteEvent(\x01\x30\x01\x12L\n\x0bListObjects\x12\x1d.boreal.v2.ListObjectsRequest\x1a\x1e.boreal.v2.ListObjectsResponse\x12R\n\rDropNamespace\x12\x1f.boreal.v2.DropNamespaceRequest\x1a .boreal.v2.DropNamespaceResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,32 +33,32 @@ if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_EXECUTEREQUEST_PARAMETERSENTRY']._loaded_options = None
   _globals['_EXECUTEREQUEST_PARAMETERSENTRY']._serialized_options = b'8\001'
-  _globals['_QUERYTARGET']._serialized_start=54
-  _globals['_QUERYTARGET']._serialized_end=128
-  _globals['_EXECUTEREQUEST']._serialized_start=131
-  _globals['_EXECUTEREQUEST']._serialized_end=342
-  _globals['_EXECUTEREQUEST_PARAMETERSENTRY']._serialized_start=293
-  _globals['_EXECUTEREQUEST_PARAMETERSENTRY']._serialized_end=342
-  _globals['_EXECUTEEVENT']._serialized_start=345
-  _globals['_EXECUTEEVENT']._serialized_end=506
-  _globals['_RESULTCOLUMNS']._serialized_start=508
-  _globals['_RESULTCOLUMNS']._serialized_end=562
-  _globals['_RESULTCOLUMN']._serialized_start=564
-  _globals['_RESULTCOLUMN']._serialized_end=640
-  _globals['_RESULTROWS']._serialized_start=642
-  _globals['_RESULTROWS']._serialized_end=683
-  _globals['_LISTOBJECTSREQUEST']._serialized_start=686
-  _globals['_LISTOBJECTSREQUEST']._serialized_end=929
-  _globals['_LISTOBJECTSREQUEST_KIND']._serialized_start=870
-  _globals['_LISTOBJECTSREQUEST_KIND']._serialized_end=929
-  _globals['_LISTOBJECTSRESPONSE']._serialized_start=932
-  _globals['_LISTOBJECTSRESPONSE']._serialized_end=1142
-  _globals['_LISTOBJECTSRESPONSE_OBJECT']._serialized_start=1009
-  _globals['_LISTOBJECTSRESPONSE_OBJECT']._serialized_end=1142
-  _globals['_DROPNAMESPACEREQUEST']._serialized_start=1144
-  _globals['_DROPNAMESPACEREQUEST']._serialized_end=1185
-  _globals['_DROPNAMESPACERESPONSE']._serialized_start=1187
-  _globals['_DROPNAMESPACERESPONSE']._serialized_end=1210
-  _globals['_QUERIES']._serialized_start=1213
-  _globals['_QUERIES']._serialized_end=1433
+  _globals['_QUERYTARGET']._serialized_start=57
+  _globals['_QUERYTARGET']._serialized_end=131
+  _globals['_EXECUTEREQUEST']._serialized_start=134
+  _globals['_EXECUTEREQUEST']._serialized_end=351
+  _globals['_EXECUTEREQUEST_PARAMETERSENTRY']._serialized_start=302
+  _globals['_EXECUTEREQUEST_PARAMETERSENTRY']._serialized_end=351
+  _globals['_EXECUTEEVENT']._serialized_start=354
+  _globals['_EXECUTEEVENT']._serialized_end=521
+  _globals['_RESULTCOLUMNS']._serialized_start=523
+  _globals['_RESULTCOLUMNS']._serialized_end=580
+  _globals['_RESULTCOLUMN']._serialized_start=582
+  _globals['_RESULTCOLUMN']._serialized_end=658
+  _globals['_RESULTROWS']._serialized_start=660
+  _globals['_RESULTROWS']._serialized_end=701
+  _globals['_LISTOBJECTSREQUEST']._serialized_start=704
+  _globals['_LISTOBJECTSREQUEST']._serialized_end=953
+  _globals['_LISTOBJECTSREQUEST_KIND']._serialized_start=894
+  _globals['_LISTOBJECTSREQUEST_KIND']._serialized_end=953
+  _globals['_LISTOBJECTSRESPONSE']._serialized_start=956
+  _globals['_LISTOBJECTSRESPONSE']._serialized_end=1172
+  _globals['_LISTOBJECTSRESPONSE_OBJECT']._serialized_start=1036
+  _globals['_LISTOBJECTSRESPONSE_OBJECT']._serialized_end=1172
+  _globals['_DROPNAMESPACEREQUEST']._serialized_start=1174
+  _globals['_DROPNAMESPACEREQUEST']._serialized_end=1215
+  _globals['_DROPNAMESPACERESPONSE']._serialized_start=1217
+  _globals['_DROPNAMESPACERESPONSE']._serialized_end=1240
+  _globals['_QUERIES']._serialized_start=1243
+  _globals['_QUERIES']._serialized_end=1481
 # @@protoc_insertion_point(module_scope)

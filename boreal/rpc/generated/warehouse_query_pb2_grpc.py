@@ -35,17 +35,17 @@ class QueriesStub(object):
             channel: A grpc.Channel.
         """
         self.Execute = channel.stream_stream(
-                '/boreal.Queries/Execute',
+                '/boreal.v2.Queries/Execute',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.ExecuteRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.ExecuteEvent.FromString,
                 _registered_method=True)
         self.ListObjects = channel.unary_unary(
-                '/boreal.Queries/ListObjects',
+                '/boreal.v2.Queries/ListObjects',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.ListObjectsRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.ListObjectsResponse.FromString,
                 _registered_method=True)
         self.DropNamespace = channel.unary_unary(
-                '/boreal.Queries/DropNamespace',
+                '/boreal.v2.Queries/DropNamespace',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.DropNamespaceRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.DropNamespaceResponse.FromString,
                 _registered_method=True)
@@ -96,9 +96,9 @@ def add_QueriesServicer_to_server(servicer, server):
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
-            'boreal.Queries', rpc_method_handlers)
+            'boreal.v2.Queries', rpc_method_handlers)
     server.add_generic_rpc_handlers((generic_handler,))
-    server.add_registered_method_handlers('boreal.Queries', rpc_method_handlers)
+    server.add_registered_method_handlers('boreal.v2.Queries', rpc_method_handlers)
 
 
  # This class is part of an EXPERIMENTAL API.
@@ -119,7 +119,7 @@ class Queries(object):
         return grpc.experimental.stream_stream(
             request_iterator,
             target,
-            '/boreal.Queries/Execute',
+            '/boreal.v2.Queries/Execute',
             boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.ExecuteRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.ExecuteEvent.FromString,
             options,
@@ -146,7 +146,7 @@ class Queries(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Queries/ListObjects',
+            '/boreal.v2.Queries/ListObjects',
             boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.ListObjectsRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.ListObjectsResponse.FromString,
             options,
@@ -173,7 +173,7 @@ class Queries(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/boreal.Queries/DropNamespace',
+            '/boreal.v2.Queries/DropNamespace',
             boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.DropNamespaceRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.DropNamespaceResponse.FromString,
             options,

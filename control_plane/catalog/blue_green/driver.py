@@ -15,7 +15,7 @@ from boreal.client.blue_green import (
 )
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.concurrency.tasks import raise_if_cancelled
-from boreal.errors import DiskFull, NotNow, UnknownCall
+from boreal.errors import DiskFull, NotNow
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import BlueGreen, ClusterSpec
 from boreal.rpc.generated.compute_pb2 import BlueGreenRequest, BlueGreenResponse
@@ -40,12 +40,8 @@ async def call(
     entry: Entry, request: BlueGreenRequest, within_s: float = transitions.CALL_S
 ) -> BlueGreenResponse:
     """Call Compute.ControlBlueGreen on the agent of the cluster's writer."""
-    try:
-        async with entry.service.instances.writer_agent("ControlBlueGreen") as stub:
-            return await stub.ControlBlueGreen(request, timeout=stretched_s(within_s))
-    except UnknownCall:
-        why = f"the writer of {entry.spec.name} runs an earlier release of Boreal; restart it"
-        raise NotNow(why) from None
+    async with entry.service.instances.writer_agent("ControlBlueGreen") as stub:
+        return await stub.ControlBlueGreen(request, timeout=stretched_s(within_s))
 
 
 class Driver:

@@ -22,7 +22,6 @@ from boreal.errors import (
     BorealError,
     Failed,
     Internal,
-    MalformedRequest,
     NotNow,
     UnknownOutcome,
 )
@@ -189,11 +188,6 @@ def failed(now: Situation, progress: Progress, action: Action | None, error: Exc
 
 
 def _explained(call: Ask, error: Exception) -> Exception:
-    if call.step is Step.COMPARE and isinstance(error, MalformedRequest):
-        return Failed(
-            f"the writer of {call.cluster} runs an earlier release of Boreal, which cannot compare "
-            "the tables; restart it"
-        )
     if call.step is Step.MEASURE_LAG and isinstance(error, UnknownOutcome):
         return NotNow(_BEHIND)
     return error

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.engines import majors
-from boreal.errors import BadUsage, BorealError, NotNow, Refused, UnknownCall
+from boreal.errors import BadUsage, BorealError, NotNow, Refused
 from boreal.rpc.generated.catalog_pb2 import Configuration, Upgrade
 from boreal.rpc.generated.compute_pb2 import CheckUpgradeRequest
 from boreal.rpc.generated.control_pb2 import VolumeCreatedRequest
@@ -64,8 +64,6 @@ async def check(entry: Entry) -> Checked:
     try:
         async with entry.service.instances.writer_agent("CheckUpgrade") as stub:
             response = await stub.CheckUpgrade(request, timeout=stretched_s(_CHECK_S))
-    except UnknownCall:
-        return Checked(f"{writer.instance} runs an earlier release of Boreal; restart it")
     except BadUsage as error:
         return Checked(error.message)
     except BorealError as error:

@@ -43,7 +43,7 @@ workloads:
 faults:
   - {at: 0s, for: 9s, kill: storage-node}
   - {at: 1s, clone: cluster}
-  - {at: 2s, kill-postgres: db-1}
+  - {at: 2s, kill-server: db-1}
   - {at: 3s, kill-backend: db-2}
   - {at: 4s, for: 1s, kill: control}
   - {at: 4s, for: 3s, freeze: storage-node}

@@ -20,9 +20,7 @@ from boreal.engines.majors import DEFAULT
 from boreal.local.cluster import directory_of
 from boreal.migration import run
 from boreal.migration.destination import Destination
-from boreal.migration.postgres.live_checks import format_1_digest
 from boreal.migration.postgres.programs import client_for
-from boreal.migration.postgres.replication import Replication
 from boreal.migration.postgres.server import Server
 from boreal.migration.postgres.verification import Verification
 from boreal.operations.reporter import Silent
@@ -357,15 +355,9 @@ def test_the_cutover_skips_only_tables_that_cannot_have_diverged(fleet, source, 
         assert contents(new) == contents(old)
 
 
-def store_as_first_release(destination, server):
-    """Give the import the schema's digest that release 1.0.0 stored, and not the present one."""
-    entry, record = destination.unfinished()
-    with server.session() as session:
-        digest = format_1_digest(server, session, Replication(record.token))
-    notes = {key: text for key, text in record.notes.items() if not key.startswith("schema")}
-    earlier = replace(record, notes={**notes, "schema": digest})
-    cluster = LocalCluster(directory_of(destination.place.fleet.directory, entry.spec.name))
-    cluster.catalog(lambda catalog: catalog.update(entry.spec.name, earlier.store))
+def store(destination, record):
+    cluster = LocalCluster(directory_of(destination.place.fleet.directory, destination.name))
+    cluster.catalog(lambda catalog: catalog.update(destination.name, record.store))
 
 
 def test_after_a_schema_change_or_a_backtrack_only_abort_works(fleet, source, name, small):
@@ -379,7 +371,11 @@ def test_after_a_schema_change_or_a_backtrack_only_abort_works(fleet, source, na
         new.execute("set default_transaction_read_only = off")
         new.execute("create table durable ()")  # unlike the subscription, it waits for storage
     destination = Destination(place=fleet.config, name=name)
-    store_as_first_release(destination, Server.parse(small))
+    _, record = destination.unfinished()
+    notes = {key.replace("schema 2", "schema"): text for key, text in record.notes.items()}
+    store(destination, replace(record, notes=notes))  # as release 1.0.0 did
+    assert "--abort and import again" in fleet.boreal("import", name, "--finish", check=False)
+    store(destination, record)
     assert import_json(fleet, name)["problems"] == []
     source.server.run("cluster t using t_pkey", database=name)
     assert import_json(fleet, name)["problems"] == []

@@ -24,6 +24,7 @@ import psycopg
 import pytest
 from grpc import aio
 
+from boreal import __version__
 from boreal.names import HOST
 from boreal.rpc.edge import volume_ref
 from boreal.rpc.frames import FrameReader, frame
@@ -131,6 +132,7 @@ def channel_of(
         return aio.insecure_channel(address)
     own = Identity.load(cluster.config.fleet.command_tls_dir).channel_credentials()
     options = [("grpc.ssl_target_name_override", PEER_NAME)]
+    options.append(("grpc.primary_user_agent", f"boreal/{__version__}"))
     shown = credentials(cluster, foreign, who) if who else own
     return aio.secure_channel(address, shown, options=options)
 

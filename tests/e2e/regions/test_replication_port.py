@@ -16,6 +16,7 @@ import pytest
 import pytest_asyncio
 from grpc import aio
 
+from boreal import __version__
 from boreal.errors import BadUsage, BorealError, NotNow, NotWriter, UnknownOutcome, Unreachable
 from boreal.names import HOST
 from boreal.rpc.edge import calling
@@ -79,6 +80,7 @@ def channel_to(region, shown, files=("tls.key", "tls.crt")):
     key, certificate = ((shown.identity.directory / name).read_bytes() for name in files)
     credentials = grpc.ssl_channel_credentials(region.identity.authority, key, certificate)
     options = [("grpc.ssl_target_name_override", PEER_NAME), ("grpc.use_local_subchannel_pool", 1)]
+    options.append(("grpc.primary_user_agent", f"boreal/{__version__}"))
     return aio.secure_channel(f"{HOST}:{region.region_port}", credentials, options=options)
 
 

@@ -228,7 +228,7 @@ async def test_instances_that_differ_in_their_extensions_are_told(
     async with serving(config, one, two, three):
         found = status.to_json(await status.gather(config))
         table = await boreal_meanwhile(config.data_dir, "status")
-    # One of an earlier version of Boreal does not tell.
+    # One whose server has not started does not tell.
     assert [row["missing_extensions"] for row in found["compute"]] == [[], ["postgis"], []]
     assert found["compute"][0]["postgres"] == {
         "version": "16.14 (Debian 16.14-1)",

@@ -14,7 +14,6 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from boreal import __version__
 from boreal.client.control import RemoteCluster, connect
 from boreal.names import HOST
 from boreal.rpc.edge import make_server
@@ -92,12 +91,6 @@ async def test_status(elsewhere: Elsewhere) -> None:
     table = (await elsewhere.boreal("status")).output
     for word in ("writer db-2", "answers", "→ db-1", "sn-1", "alive", "serves"):
         assert word in table
-
-
-async def test_status_shows_both_versions_if_they_differ(elsewhere):
-    elsewhere.control.status.version = "7.0.0"
-    expected = f"Boreal {__version__}, and the control plane runs 7.0.0"
-    assert expected in (await elsewhere.boreal("status")).output
 
 
 async def test_wait_prints_the_users_identifiers(elsewhere):

@@ -1,7 +1,7 @@
 """Goal: a deployment's fingerprints change with all DDL, and with no other work.
 
-Method: statements run on one server between two readings. A migration, of Boreal's own catalog
-objects or of the record that release 1.0.0 left, must hide no user's change either.
+Method: statements run on one server between two readings. A migration of Boreal's own catalog
+objects must hide no user's change either.
 """
 
 import json
@@ -97,21 +97,21 @@ async def test_only_ddl_changes_the_fingerprints():
             assert seen[-1] != seen[-2], statement
 
 
-@pytest.mark.parametrize(("stored_format", "catalogs"), [(1, None), (1, 1), (record.FORMAT, 1)])
-async def test_only_the_users_change_shows_after_a_migration(stored_format, catalogs):
+async def store_as(server, stored):
+    text = json.dumps(stored).encode().hex()
+    await catalog.record(await server.session(), record.RECORD_SETTING, text)
+
+
+async def test_only_the_users_change_shows_after_a_migration():
     with prepared_postgres() as postgres, postgres.connect() as session:
         session.execute(f"{SCHEMA}; {ROLE}")
         async with admin_sessions(postgres) as server:
             await begin(server)
-            if stored_format == 1:
-                old = record.Record(format=1)
-                taken = await record.read_fingerprints(server, old, with_rows=True)
-                text = json.dumps({"id": "bgd-1", "slots": {}, "fingerprints": taken})
-                await catalog.record(
-                    await server.session(), record.RECORD_SETTING, text.encode().hex()
-                )
-            if catalogs:
-                session.execute(f"comment on role {ADMIN} is '{CatalogVersion(number=catalogs)}'")
+            begun = await record.load_record(server)
+            of_1_0 = {"id": begun.id, "slots": {}, "fingerprints": begun.fingerprints}
+            added = {"since format 2": {"format": 2, "missing_values": begun.missing_values}}
+            await store_as(server, of_1_0 | {"fingerprints": begun.fingerprints | added})  # as 1.2
+            session.execute(f"comment on role {ADMIN} is '{CatalogVersion(number=1)}'")
             with postgres.connect("template1") as other:
                 other.execute("create table public.later ()")
 
@@ -120,3 +120,9 @@ async def test_only_the_users_change_shows_after_a_migration(stored_format, cata
             session.execute("vacuum full t")
             assert await stored_version(server) == CatalogVersion()
             assert await changed(server) == ["the schema in database template1"]
+
+            await store_as(server, of_1_0)
+            session.execute(f"comment on role {ADMIN} is '{CatalogVersion(number=1)}'")
+            await record.migrate_catalog(server)
+            with pytest.raises(BadUsage, match="delete it and begin again"):
+                await changed(server)

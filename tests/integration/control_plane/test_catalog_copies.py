@@ -12,7 +12,6 @@ from contextlib import asynccontextmanager
 import pytest
 
 from boreal.errors import BadUsage, NotNow, RecoveryNeeded
-from boreal.rpc.generated import control_pb2_grpc
 from boreal.rpc.generated.recovery_pb2 import CatalogManifest
 from storage_node.catalog_copy import CatalogCopy
 from tests.support.control_plane.fleet import served
@@ -22,7 +21,7 @@ from tests.support.waiting import until_async
 
 class Nodes:
     def __init__(self, directory, channel):
-        self.members = Members(control_pb2_grpc.ControlStub(channel))
+        self.members = Members(channel)
         self._directory, self._channel = directory, channel
 
     def copy(self, number):
@@ -50,7 +49,7 @@ class Nodes:
 
 @asynccontextmanager
 async def started(directory):
-    async with served(directory) as (channel, _, _):
+    async with served(directory, with_copies=False) as (channel, _, _):
         yield Nodes(directory, channel)
 
 

@@ -21,6 +21,7 @@ from boreal.rpc.generated import (
     compute_pb2_grpc,
     control_pb2,
 )
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Origin
 from tests.support.cli.kit import Agent
 from tests.support.control_plane.fleet import Fleet, control_plane
 from tests.support.waiting import TIMEOUT_S
@@ -28,8 +29,8 @@ from tests.support.waiting import TIMEOUT_S
 
 @pytest.fixture
 async def fleet(tmp_path: Path) -> AsyncIterator[Fleet]:
-    async with control_plane(tmp_path) as stub:
-        fleet = Fleet(stub)
+    async with control_plane(tmp_path) as channel:
+        fleet = Fleet(channel)
         reporting = asyncio.create_task(fleet.storage.run())
         await fleet.begin()
         yield fleet
@@ -140,12 +141,7 @@ async def test_a_volume_that_is_finished_after_its_cluster_was_dropped_is_delete
 
 
 async def test_an_empty_cluster_has_its_database_made_by_its_first_instance(fleet: Fleet) -> None:
-    def request(**others: Any) -> control_pb2.CreateClusterRequest:
-        return control_pb2.CreateClusterRequest(name="dev", empty=True, **others)
-
-    with pytest.raises(BadUsage, match="no other"), calling("control", "CreateCluster"):
-        await fleet.stub.CreateCluster(request(source="main"), timeout=TIMEOUT_S)
-    await fleet.stub.CreateCluster(request(), timeout=TIMEOUT_S)
+    await fleet.catalog.create(ClusterSpec(name="dev"))
     async with asyncio.timeout(TIMEOUT_S):
         while (order := await fleet.order("dev")).kind != control_pb2.Order.CREATE_VOLUME:
             await asyncio.sleep(0.01)
@@ -155,8 +151,7 @@ async def test_an_empty_cluster_has_its_database_made_by_its_first_instance(flee
 
 
 async def test_an_instance_of_another_engine_gets_no_order(fleet: Fleet) -> None:
-    request = control_pb2.CreateClusterRequest(name="shop", empty=True, engine="mysql")
-    await fleet.stub.CreateCluster(request, timeout=TIMEOUT_S)
+    await fleet.catalog.create(ClusterSpec(name="shop", engine="mysql"))
     for cluster, engine, remedy in (("shop", "", "mysql"), ("main", "mysql", "postgres")):
         with pytest.raises(BadUsage, match=f"--engine {remedy}"), calling("control", "Heartbeat"):
             await fleet.order(cluster, engine)
@@ -165,11 +160,7 @@ async def test_an_instance_of_another_engine_gets_no_order(fleet: Fleet) -> None
 
 
 async def test_clones_and_snapshots_have_the_engine_of_their_source(fleet: Fleet) -> None:
-    async def create(**fields: Any) -> None:
-        with calling("control", "CreateCluster"):
-            await fleet.stub.CreateCluster(control_pb2.CreateClusterRequest(**fields))
-
-    await create(name="shop", empty=True, engine="mysql")
+    await fleet.catalog.create(ClusterSpec(name="shop", engine="mysql"))
     async with asyncio.timeout(TIMEOUT_S):
         while (order := await fleet.order("shop", "mysql")).kind != order.CREATE_VOLUME:
             await asyncio.sleep(0.01)
@@ -181,9 +172,11 @@ async def test_clones_and_snapshots_have_the_engine_of_their_source(fleet: Fleet
     await fleet.create("restored", "kept")
     await fleet.create("dev")
     with pytest.raises(BadUsage, match="shop has the engine mysql"):
-        await create(name="other", source="shop", engine="postgres")
+        await fleet.catalog.create(
+            ClusterSpec(name="other", origin=Origin(source="shop"), engine="postgres")
+        )
     with pytest.raises(BadUsage, match="'oracle' is not an engine"):
-        await create(name="other", empty=True, engine="oracle")
+        await fleet.catalog.create(ClusterSpec(name="other", engine="oracle"))
     assert {name: each.engine for name, each in (await fleet.clusters()).items()} == {
         **dict.fromkeys(("main", "dev"), "postgres"),
         **dict.fromkeys(("shop", "kept", "restored"), "mysql"),
@@ -221,8 +214,8 @@ async def test_a_cluster_in_use_is_not_dropped(fleet: Fleet) -> None:
 
 
 async def test_all_are_there_after_a_restart(tmp_path: Path) -> None:
-    async with control_plane(tmp_path) as stub:
-        fleet = Fleet(stub)
+    async with control_plane(tmp_path) as channel:
+        fleet = Fleet(channel)
         reporting = asyncio.create_task(fleet.storage.run())
         await fleet.begin()
         await fleet.create("dev")
@@ -230,8 +223,8 @@ async def test_all_are_there_after_a_restart(tmp_path: Path) -> None:
         await fleet.drop("gone")
         before = await fleet.clusters()
         reporting.cancel()
-    async with control_plane(tmp_path) as stub:
-        after = await Fleet(stub).clusters()
+    async with control_plane(tmp_path) as channel:
+        after = await Fleet(channel).clusters()
         assert {n: (c.volume_id, c.source) for n, c in after.items()} == {
             n: (c.volume_id, c.source) for n, c in before.items()
         }

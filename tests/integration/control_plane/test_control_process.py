@@ -14,8 +14,8 @@ from pathlib import Path
 
 from boreal.errors import UnknownOutcome, Unreachable
 from boreal.rpc.edge import open_channel
-from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc
-from tests.support.control_plane.members import Instance, Members, ordered
+from boreal.rpc.generated import compute_pb2, control_pb2
+from tests.support.control_plane.members import Instance, Members, catalog_copies, ordered
 from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S, until_async
 
@@ -32,8 +32,8 @@ async def control_process(
         *(f"--data-dir={directory}", f"--port={port}"),
     )
     try:
-        async with open_channel(f"127.0.0.1:{port}") as channel:
-            members = Members(control_pb2_grpc.ControlStub(channel))
+        async with open_channel(f"127.0.0.1:{port}") as channel, catalog_copies(channel):
+            members = Members(channel)
             async with asyncio.timeout(TIMEOUT_S):
                 while not await answers(members):
                     await asyncio.sleep(0.05)

@@ -33,7 +33,7 @@ from control_plane.cluster_service import ClusterService
 from control_plane.fleet.nodes import StorageNodes
 from control_plane.runtime import Runtime
 from control_plane.server import add_services
-from tests.support.control_plane.members import Instance, Members, ordered
+from tests.support.control_plane.members import Instance, Members, catalog_copies, ordered
 from tests.support.waiting import TIMEOUT_S, until_async
 
 Order = control_pb2.Order
@@ -99,8 +99,8 @@ async def address(
 
 @pytest.fixture
 async def members(address: str) -> AsyncIterator[Members]:
-    async with open_channel(address) as channel:
-        yield Members(control_pb2_grpc.ControlStub(channel))
+    async with open_channel(address) as channel, catalog_copies(channel):
+        yield Members(channel)
 
 
 async def test_from_nothing_to_a_writer(members: Members) -> None:

@@ -234,6 +234,17 @@ def test_a_spec_of_format_16_has_no_build_for_its_former_major(path: Path) -> No
         assert migrated.execute("PRAGMA user_version").fetchone() > (16,)
 
 
+@pytest.mark.parametrize(
+    "fleet", ["", ', "fleet": {"quotas": {"clusters": 5}, "default_retention_days": 3}']
+)
+def test_the_quotas_of_format_17_become_the_fleets(path: Path, fleet: str) -> None:
+    stored = f'{{"name": "main", "quotas": {{"clusters": 5}}{fleet}}}'
+    write_store(path, 17, f"INSERT INTO spec VALUES (1, '{stored}')")
+    with closing(ControlState.open(path)) as state:
+        found = json_format.Parse(state.spec(), ClusterSpec()).fleet
+    assert (found.quotas.clusters, found.default_retention_days) == (5, 3 if fleet else 0)
+
+
 def switch(number: int, parent: str = VOLUME) -> VolumeSwitch:
     return VolumeSwitch(
         volume=VolumeId(f"branch-{number}"),

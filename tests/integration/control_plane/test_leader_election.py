@@ -31,14 +31,15 @@ from boreal.concurrency.waiting import wait_until
 from boreal.errors import BadUsage, Refused, Unreachable
 from boreal.local.ports import is_free
 from boreal.rpc.edge import open_channel
-from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc, etcd_pb2, etcd_pb2_grpc
+from boreal.rpc.generated import compute_pb2, control_pb2, etcd_pb2, etcd_pb2_grpc
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from control_plane.ha import etcd as etcd_client
 from control_plane.ha.etcd import EtcdAddress
 from control_plane.ha.etcd_backend import MAX_BYTES, STORE, EtcdBackend
 from control_plane.ha.leader_election import Leadership, attempt
 from control_plane.ha.state_export import export_state
 from tests.integration.control_plane.test_control_process import answers, control_process
-from tests.support.control_plane.members import Members, ordered
+from tests.support.control_plane.members import Members, catalog_copies, ordered
 from tests.support.ports import free_ports
 from tests.support.services import needs
 from tests.support.waiting import TIMEOUT_S, until, until_async
@@ -90,8 +91,8 @@ async def control_plane(
 @asynccontextmanager
 async def members_at(ports: list[int]) -> AsyncIterator[Members]:
     address = ",".join(f"127.0.0.1:{port}" for port in ports)
-    async with open_channel(address) as channel:
-        members = Members(control_pb2_grpc.ControlStub(channel))
+    async with open_channel(address) as channel, catalog_copies(channel):
+        members = Members(channel)
         async with asyncio.timeout(TIMEOUT_S):
             while not await answers(members):
                 await asyncio.sleep(0.05)
@@ -119,8 +120,7 @@ async def test_the_next_leader_knows_what_the_last_one_decided(tmp_path: Path, e
         async with members_at(ports) as members:
             await stack.enter_async_context(control_plane(tmp_path / "2", ports[1], etcd))
             await members.serving()
-            request = control_pb2.CreateClusterRequest(name="dev", empty=True)
-            await members.stub.CreateCluster(request, timeout=TIMEOUT_S)
+            await members.catalog.create(ClusterSpec(name="dev"))
             before = await members.status()
             first.kill()
         async with members_at(ports) as members:
@@ -137,8 +137,7 @@ async def test_a_shared_state_comes_back_to_a_file(tmp_path: Path, etcd: Etcd) -
     port, alone = free_ports(2)
     async with control_plane(tmp_path / "1", port, etcd), members_at([port]) as members:
         await members.serving()
-        request = control_pb2.CreateClusterRequest(name="dev", empty=True)
-        await members.stub.CreateCluster(request, timeout=TIMEOUT_S)
+        await members.catalog.create(ClusterSpec(name="dev"))
         before = await members.status()
         address = EtcdAddress.parse(f"etcd://127.0.0.1:{etcd.client}/test")
         with pytest.raises(BadUsage, match="leads; stop all"):
@@ -252,13 +251,12 @@ async def test_it_goes_on_with_what_it_had_alone(tmp_path: Path, etcd: Etcd) -> 
     (port,) = free_ports(1)
     async with control_process(tmp_path / "1", port, signal.SIGKILL) as members:
         await members.serving()
-        request = control_pb2.CreateClusterRequest(name="dev", empty=True)
-        await members.stub.CreateCluster(request, timeout=TIMEOUT_S)
+        await members.catalog.create(ClusterSpec(name="dev"))
         before = await members.status()
     stranger = control_plane(tmp_path / "2", port, etcd, "--founder=another-host")
     async with stranger, open_channel(f"127.0.0.1:{port}") as channel:
         await asyncio.sleep(1)  # as long as it would take to lead
-        assert not await answers(Members(control_pb2_grpc.ControlStub(channel)))
+        assert not await answers(Members(channel))
     for directory in ("1", "3"):
         async with control_plane(tmp_path / directory, port, etcd), members_at([port]) as members:
             after = await members.status()

@@ -34,7 +34,7 @@ OPTED_OUT = {like_aurora.SETTING: "0"}
 async def test_the_fleets_default_is_for_empty_clusters_and_a_branch_has_its_sources(tmp_path):
     first = ClusterSpec(fleet={"no_like_aurora": True})
     async with served(tmp_path, first=first) as (channel, entries, _):
-        fleet, catalog = Fleet(control_pb2_grpc.ControlStub(channel)), CatalogClient(channel)
+        fleet, catalog = Fleet(channel), CatalogClient(channel)
         reporting = asyncio.create_task(fleet.storage.run())
         await fleet.begin()
         await fleet.create("monday", snapshot=True)

@@ -12,7 +12,6 @@ from boreal.client.catalog import CatalogClient
 from boreal.model.identifiers import AWS_ATTRIBUTE
 from boreal.model.password_salt import salt_of
 from boreal.names import FIRST
-from boreal.rpc.generated import control_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.replicator_pb2 import Backup
 from tests.support.control_plane.fleet import Fleet, served
@@ -34,7 +33,7 @@ async def test_only_a_new_cluster_with_another_master_user_gets_a_salt(tmp_path)
 
 async def test_stored_clusters_and_their_copies_get_one_and_later_copies_keep_it(tmp_path):
     async with served(tmp_path) as (channel, entries, _):
-        fleet, catalog = Fleet(control_pb2_grpc.ControlStub(channel)), CatalogClient(channel)
+        fleet, catalog = Fleet(channel), CatalogClient(channel)
         reporting = asyncio.create_task(fleet.storage.run())
         await fleet.begin()
         await fleet.create("monday", snapshot=True)

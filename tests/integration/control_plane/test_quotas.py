@@ -13,20 +13,19 @@ from boreal.client.catalog import CatalogClient
 from boreal.errors import BadUsage
 from boreal.model.quotas import usage
 from boreal.names import FIRST, MAX_QUOTA
-from boreal.rpc.generated import control_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Quotas
 from tests.support.control_plane.fleet import Fleet, served
 
 
 async def test_quotas_are_enforced_changed_and_kept(tmp_path):
     async def choose(name=FIRST, **chosen):
-        await catalog.update(name, lambda spec: spec.quotas.MergeFrom(Quotas(**chosen)))
+        await catalog.update(name, lambda spec: spec.fleet.quotas.MergeFrom(Quotas(**chosen)))
 
     async def used():
         return usage(entry.spec for entry in (await catalog.listing()).entries)
 
     async with served(tmp_path) as (channel, _, _):
-        fleet, catalog = Fleet(control_pb2_grpc.ControlStub(channel)), CatalogClient(channel)
+        fleet, catalog = Fleet(channel), CatalogClient(channel)
         reporting = asyncio.create_task(fleet.storage.run())
         await fleet.begin()
         assert await used() == {"clusters": (1, 100), "snapshots": (0, 300)}

@@ -54,7 +54,7 @@ class Control:
         self.stub = control_pb2_grpc.ControlStub(channel)
         self.catalog = CatalogClient(channel)
         self.backups = BackupsClient(channel, self.catalog)
-        self.fleet = Fleet(self.stub)
+        self.fleet = Fleet(channel)
         self.fleet.storage.held = self.held
         await self.storage_reports()
         self.stack.callback(asyncio.create_task(self.fleet.storage.run()).cancel)

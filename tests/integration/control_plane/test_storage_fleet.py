@@ -177,28 +177,6 @@ async def test_new_members_end_the_long_polls_and_are_enforced_once_known(fleet,
     assert fleet.group().step is Step.JOINING
 
 
-@pytest.mark.parametrize("outdated", ["db-1 of main", "the replicator", "sn-3"])
-async def test_a_live_process_of_an_earlier_release_holds_the_change(fleet, outdated):
-    own_id = fleet.storage["sn-3"].id
-    if outdated == "sn-3":
-        fleet.storage["sn-3"].id = ""
-    await fleet.drain("sn-1")
-    for _ in range(5):
-        await fleet.instance(current=outdated != "db-1 of main")
-        fleet.replicators.heard(
-            control_pb2.ReplicatorHeartbeatRequest(
-                incarnation="r", address="h:1", follows_membership=outdated != "the replicator"
-            )
-        )
-        await fleet.run()
-    (change,) = fleet.service.listing().changes
-    assert change.progress.caught_up
-    assert f"an earlier release runs on {outdated}" in change.waiting_for
-    fleet.storage["sn-3"].id = own_id
-    await fleet.run(10)
-    assert fleet.holders(fleet.volume) == REPLACED
-
-
 async def test_a_cancelled_drain_leaves_nothing_on_the_learner(fleet):
     fleet.storage["sn-7"].copies = False
     await fleet.drain("sn-1")

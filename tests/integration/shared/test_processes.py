@@ -393,14 +393,15 @@ def test_who_waits_for_another_command_says_so(processes: LocalProcesses, tmp_pa
     assert processes.status("a").alive
 
 
-def test_a_fleet_of_an_earlier_release_is_refused_while_it_runs(processes, tmp_path):
+@pytest.mark.parametrize("release", [{}, {"release": "99.0.0"}], ids=["unnamed", "later"])
+def test_a_fleet_of_another_release_is_refused_while_it_runs(processes, tmp_path, release):
     processes.start("control", SLEEPER)
     running_release.check(tmp_path)
     path = tmp_path / "run" / "control.json"
     record = json.loads(path.read_text())
-    del record["format"]
-    path.write_text(json.dumps(record))
-    with pytest.raises(BadUsage, match=r"earlier release.*boreal up"):
+    del record["release"]
+    path.write_text(json.dumps(record | release))
+    with pytest.raises(BadUsage, match=r"another release.*boreal up"):
         running_release.check(tmp_path)
     processes.stop("control")
     running_release.check(tmp_path)

@@ -50,7 +50,7 @@ async def test_only_whole_pages_are_taken_and_they_read_back(tmp_path: Path) -> 
         PageRun(relation=_TABLE, first=BlockNumber(0), pages=b"".join(pages)),
         PageRun(relation=empty, first=BlockNumber(0), pages=b""),
     ]
-    sent = [each async for each, _ in _messages(_REF, lsn, runs, PAGE_BYTES, compress=True)]
+    sent = [each async for each, _ in _messages(_REF, lsn, runs, PAGE_BYTES)]
     assert sum(map(len, sent)) < len(runs[0].pages) / 4
     with closing(history_segment(tmp_path, history)):
         async with serving(storage_config(tmp_path)) as volumes:

@@ -223,8 +223,8 @@ async def test_a_copy_goes_on_as_its_source_does(
         made = Segment.create_joining(copy.config.volume(VOLUME), segment.metadata, segment.state)
         append(made, recorded_run, segment.state.scl)
         asked = {"volume": volume_ref(VOLUME, EPOCH), "sources": [node.address]}
-        # One source and no PlanCopy, as earlier releases call it. The second time changes nothing.
-        for _ in range(2):
+        await copy.stub.PlanCopy(storage_pb2.PlanCopyRequest(**asked), timeout=TIMEOUT_S)
+        for _ in range(2):  # the second time changes nothing
             with calling("sn-2", "CopyPages"):
                 request = storage_pb2.CopyPagesRequest(**asked)
                 copied = await copy.stub.CopyPages(request, timeout=TIMEOUT_S)

@@ -57,7 +57,7 @@ def add_control(control: object, server: aio.Server) -> None:
         for name, (request, response) in _MESSAGES.items()
         if hasattr(control, name)
     }
-    service = grpc.method_handlers_generic_handler("boreal.Control", handlers)
+    service = grpc.method_handlers_generic_handler("boreal.v2.Control", handlers)
     server.add_generic_rpc_handlers((service,))
 
 

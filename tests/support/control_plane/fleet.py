@@ -5,21 +5,22 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager, closing, nullcontext
 from pathlib import Path
 
 from grpc import aio
 
+from boreal.client.catalog import CatalogClient
 from boreal.errors import BorealError
 from boreal.model.settings_store import SettingsStore
-from boreal.rpc.edge import calling, error_to_wire, make_server, open_channel
+from boreal.rpc.edge import error_to_wire, make_server, open_channel
 from boreal.rpc.generated import (
     common_pb2,
     compute_pb2,
     control_pb2,
     control_pb2_grpc,
 )
-from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, ClusterState, Origin
 from control_plane.catalog.store import Catalog
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.coordinator import Coordinator, OtherClusters
@@ -30,7 +31,7 @@ from control_plane.fleet.nodes import StorageNodes
 from control_plane.replication.service import Replication
 from control_plane.runtime import Runtime
 from control_plane.server import add_services, new_volume_id
-from tests.support.control_plane.members import Instance, Members
+from tests.support.control_plane.members import Instance, Members, catalog_copies
 from tests.support.waiting import TIMEOUT_S
 
 LINEAGE = [common_pb2.EpochStart(epoch=1, start_lsn=0)]
@@ -49,6 +50,7 @@ class Storage:
         self.deleted: list[str] = []
         self.late: set[str] = set()
         """What sn-1 is still making."""
+        self._groups_versions: dict[int, str] = {}
         self._ancestors: dict[str, str] = {}
         """What each branch begins with."""
         self._points: dict[str, control_pb2.PointAnswer] = {}
@@ -75,8 +77,11 @@ class Storage:
             points=self._points.values(),
             wait_ms=wait_ms,
             coming=late,
+            groups_version=self._groups_versions.get(number),
         )
-        return await self._stub.StorageHeartbeat(request, timeout=TIMEOUT_S)
+        answer = await self._stub.StorageHeartbeat(request, timeout=TIMEOUT_S)
+        self._groups_versions[number] = answer.groups_version
+        return answer
 
     def _obey(self, answer: control_pb2.StorageHeartbeatResponse) -> None:
         self._points = {}
@@ -105,8 +110,10 @@ class Storage:
 class Fleet:
     """A control plane, its storage nodes, and db-1 that writes in the first cluster."""
 
-    def __init__(self, stub: control_pb2_grpc.ControlAsyncStub) -> None:
-        self.stub = stub
+    def __init__(self, channel: aio.Channel) -> None:
+        self.stub = stub = control_pb2_grpc.ControlStub(channel)
+        self._channel = channel
+        self.catalog = CatalogClient(channel)
         self.storage = Storage(stub)
         self.writer = Instance(stub, "db-1")
 
@@ -115,24 +122,21 @@ class Fleet:
         while (order := await db_1.report()).kind != control_pb2.Order.CREATE_VOLUME:
             await asyncio.sleep(0.01)
         self.storage.held.add(order.volume.volume_id)
-        await Members(self.stub).created(order.volume)
+        await Members(self._channel).created(order.volume)
         await db_1.start_over()
         assert (await db_1.report(compute_pb2.WRITER)).kind == control_pb2.Order.WRITE
 
     async def create(
         self, name: str, source: str = "", unix_us: int = 0, *, snapshot: bool = False
-    ) -> control_pb2.CreateClusterResponse:
-        request = control_pb2.CreateClusterRequest(
-            name=name, source=source, unix_us=unix_us, snapshot=snapshot
-        )
-        with calling("control", "CreateCluster"):
-            return await self.stub.CreateCluster(request, timeout=TIMEOUT_S)
+    ) -> ClusterState:
+        origin = Origin(source=source, unix_us=unix_us)
+        spec = ClusterSpec(name=name, origin=origin, snapshot=snapshot)
+        return (await self.catalog.create(spec)).state
 
     async def drop(self, name: str) -> None:
-        with calling("control", "DropCluster"):
-            await self.stub.DropCluster(
-                control_pb2.DropClusterRequest(name=name), timeout=TIMEOUT_S
-            )
+        spec = (await self.catalog.get(name)).spec
+        await self.catalog.delete(name, uid=spec.uid)
+        await self.catalog.wait_deleted(spec)
 
     async def clusters(self) -> dict[str, control_pb2.ClusterSummary]:
         answer = await self.stub.ListClusters(control_pb2.ListClustersRequest(), timeout=TIMEOUT_S)
@@ -147,9 +151,9 @@ class Fleet:
 
 
 @asynccontextmanager
-async def control_plane(data_dir: Path) -> AsyncIterator[control_pb2_grpc.ControlAsyncStub]:
+async def control_plane(data_dir: Path) -> AsyncIterator[aio.Channel]:
     async with served(data_dir) as (channel, _, _):
-        yield control_pb2_grpc.ControlStub(channel)
+        yield channel
 
 
 @asynccontextmanager
@@ -158,6 +162,8 @@ async def served(
     runtime: Runtime | None = None,
     replication_clock: Clock | None = None,
     first: ClusterSpec | None = None,
+    *,
+    with_copies: bool = True,
 ) -> AsyncIterator[tuple[aio.Channel, Catalog, Replication]]:
     fleet = ChangeSignal()
     nodes = StorageNodes(time.monotonic)
@@ -183,6 +189,9 @@ async def served(
         replication, *_ = add_services(server, clusters, runtime, nodes, fleet, replication_clock)
         port = server.add_insecure_port("127.0.0.1:0")
         await server.start()
-        async with open_channel(f"127.0.0.1:{port}") as channel:
+        async with (
+            open_channel(f"127.0.0.1:{port}") as channel,
+            catalog_copies(channel) if with_copies else nullcontext(),
+        ):
             yield channel, clusters, replication
         await server.stop(None)

@@ -2,8 +2,23 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from grpc import aio
+
+from boreal.client.catalog import CatalogClient
+from boreal.errors import BorealError
 from boreal.rpc.edge import calling
-from boreal.rpc.generated import common_pb2, compute_pb2, control_pb2, control_pb2_grpc
+from boreal.rpc.generated import (
+    common_pb2,
+    compute_pb2,
+    control_pb2,
+    control_pb2_grpc,
+    recovery_pb2,
+    recovery_pb2_grpc,
+)
 from tests.support.waiting import TIMEOUT_S
 
 Order = control_pb2.Order
@@ -57,11 +72,37 @@ class Instance:
         return await self.report(compute_pb2.WAITING)
 
 
+@asynccontextmanager
+async def catalog_copies(channel: aio.Channel) -> AsyncIterator[None]:
+    """Keep the six storage nodes' copies of the catalog, without which no instance gets orders."""
+    stub = recovery_pb2_grpc.RecoveryStub(channel)
+
+    async def follow(node: str) -> None:
+        request = recovery_pb2.FetchCopyRequest(node=node)
+        while True:
+            try:
+                with calling("control", "FetchCopy"):
+                    async for part in stub.FetchCopy(request, timeout=TIMEOUT_S):
+                        if part.HasField("manifest"):
+                            request.stored.CopyFrom(part.manifest)
+            except BorealError:  # tests stop the control plane
+                await asyncio.sleep(0.05)
+
+    tasks = [asyncio.create_task(follow(f"sn-{number}")) for number in range(1, 7)]
+    try:
+        yield
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+
+
 class Members:
     """Plays six storage nodes and up to three compute nodes."""
 
-    def __init__(self, stub: control_pb2_grpc.ControlAsyncStub) -> None:
-        self.stub = stub
+    def __init__(self, channel: aio.Channel) -> None:
+        self.stub = stub = control_pb2_grpc.ControlStub(channel)
+        self.catalog = CatalogClient(channel)
         self.one, self.two, self.three = (Instance(stub, f"db-{n}") for n in (1, 2, 3))
 
     async def storage(self, number: int, *volumes: str, catalog=None) -> list[str]:

@@ -151,12 +151,11 @@ class StorageFleet:
             self.driver.tick()
 
     async def instance(
-        self, cluster: str = "", *, current: bool = True, wait_ms: int = 0, **status: Any
+        self, cluster: str = "", *, wait_ms: int = 0, **status: Any
     ) -> control_pb2.ComputeHeartbeatResponse:
-        """A heartbeat of the cluster's db-1. `current`: it is of this release."""
+        """A heartbeat of the cluster's db-1."""
         request = control_pb2.ComputeHeartbeatRequest(
             address="h:1",
-            follows_membership=current,
             wait_ms=wait_ms,
             known=status.pop("known", None),
             status=compute_pb2.ComputeStatus(**{"instance": "db-1", "incarnation": "1", **status}),

@@ -162,7 +162,7 @@ async def fake_control() -> AsyncIterator[tuple[FakeControl, str]]:
         response_serializer=control_pb2.StorageHeartbeatResponse.SerializeToString,
     )
     server.add_generic_rpc_handlers(
-        (grpc.method_handlers_generic_handler("boreal.Control", {"StorageHeartbeat": method}),)
+        (grpc.method_handlers_generic_handler("boreal.v2.Control", {"StorageHeartbeat": method}),)
     )
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()

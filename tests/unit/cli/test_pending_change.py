@@ -13,8 +13,7 @@ from boreal.local.pending_change import PendingChange
 from boreal.model.capacity import CapacityRange
 from boreal.operations.prepare import change_asked_for
 from boreal.operations.up_options import UpOptions
-from boreal.rpc.generated.catalog_pb2 import ClusterSpec, FleetSpec, Quotas
-from control_plane.catalog.fleet_spec import complete_fleet
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 
 RANGE = CapacityRange.parse("0.5:4")
 
@@ -65,17 +64,3 @@ def test_an_unreadable_change_is_not_taken_for_none(fleet, content):
     (fleet / pending_change.FILE).write_bytes(content)
     with pytest.raises(BadUsage, match=pending_change.FILE):
         up(fleet)
-
-
-@pytest.mark.parametrize(
-    "sent",
-    [
-        {"quotas": Quotas(clusters=5)},
-        {"fleet": FleetSpec(quotas=Quotas(clusters=5), default_retention_days=14)},
-    ],
-)
-def test_clients_of_either_release_set_the_same_quotas(sent):
-    spec = ClusterSpec(name="main", **sent)
-    complete_fleet(spec, ClusterSpec(name="main", fleet=FleetSpec(default_retention_days=14)))
-    assert spec.quotas.clusters == spec.fleet.quotas.clusters == 5
-    assert spec.fleet.default_retention_days == 14

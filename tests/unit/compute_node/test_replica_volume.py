@@ -14,7 +14,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from boreal.errors import DiskFull, IngestStopped, MissingObject, QuorumUnavailable, StaleEpoch
+from boreal.errors import DiskFull, IngestStopped, MissingObject, StaleEpoch
 from boreal.quorum import Lineage
 from boreal.rpc.generated.replicator_pb2 import ReplicaTask
 from boreal.types import PAGE_BYTES, Fork, RelationFork
@@ -87,13 +87,6 @@ async def test_a_wait_for_a_quorum_names_the_down_nodes_and_ends_at_a_fence():
         await nodes[0].start()
         with pytest.raises(StaleEpoch):
             await volume.wait_durable(volume.end)
-
-
-async def test_creation_fails_and_names_a_node_that_ignores_the_lineage():
-    async with replica() as (volume, nodes):
-        nodes[5].older = True
-        with pytest.raises(QuorumUnavailable, match="sn-6 cannot hold replica volumes"):
-            await create(volume)
 
 
 async def test_an_import_ends_with_the_error_of_its_source_or_of_one_node():

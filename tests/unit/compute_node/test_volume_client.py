@@ -475,13 +475,6 @@ async def test_slots_of_an_earlier_term_are_void() -> None:
         assert await client.latest_slots() == b"new"
 
 
-async def test_a_node_of_a_release_without_slots_counts_as_having_none() -> None:
-    async with six() as (client, nodes):
-        for node in nodes[1:]:
-            node.older = True
-        assert await client.latest_slots() == b""
-
-
 async def test_no_bundle_is_raised_only_if_a_read_quorum_answers() -> None:
     async with six() as (client, nodes):
         with pytest.raises(NoBundle):

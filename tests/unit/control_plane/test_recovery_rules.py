@@ -41,7 +41,7 @@ def test_an_older_or_missing_store_is_contradicted_by_the_nodes_copy(revisions, 
 
 def test_three_nodes_without_a_copy_confirm_nothing():
     assert not rules.confirms([0, 0, 0])
-    assert all(map(rules.confirms, ([7, 7, 7], [0, 0, 0, 7], [None] * 3)))
+    assert all(map(rules.confirms, ([7, 7, 7], [0, 0, 0, 7])))
 
 
 def test_the_newest_copy_of_the_majoritys_fleet_is_chosen():

@@ -288,11 +288,6 @@ def test_what_mysql_cannot_run_is_refused(tmp_path: Path, load: str, told: str) 
         builtin_experiments.read(str(file), "mysql")
 
 
-def test_the_former_names_of_faults_are_accepted() -> None:
-    found = _with_faults("[{at: 1s, kill-postgres: writer}, {at: 2s, freeze-postgres: db-2}]")
-    assert found.fault_kinds == {FaultKind.KILL_SERVER, FaultKind.FREEZE_SERVER}
-
-
 @pytest.mark.parametrize(
     ("words", "by_s"),
     [("fleet, ahead: 30d", 30 * 86400), ("fleet, behind: 1m", -60), ("sn-1", 3600)],

@@ -18,7 +18,10 @@ from typing import Any
 
 import grpc
 import pytest
+from grpc_health.v1.health_pb2 import HealthCheckRequest
+from grpc_health.v1.health_pb2_grpc import HealthStub
 
+from boreal import __version__
 from boreal.errors import (
     BY_CODE,
     BorealError,
@@ -26,12 +29,13 @@ from boreal.errors import (
     Internal,
     LogGap,
     MalformedRequest,
+    OtherRelease,
     QuorumUnavailable,
-    UnknownCall,
     UnknownOutcome,
     Unreachable,
 )
 from boreal.quorum import Lineage
+from boreal.rpc import health
 from boreal.rpc.edge import (
     calling,
     error_from_wire,
@@ -104,8 +108,8 @@ class Peer:
         }
         server.add_generic_rpc_handlers(
             (
-                grpc.method_handlers_generic_handler("boreal.StorageLog", log),
-                grpc.method_handlers_generic_handler("boreal.Bundles", bundles),
+                grpc.method_handlers_generic_handler("boreal.v2.StorageLog", log),
+                grpc.method_handlers_generic_handler("boreal.v2.Bundles", bundles),
             )
         )
 
@@ -361,11 +365,33 @@ async def test_a_peer_that_comes_back_is_found_again() -> None:
         await server.stop(None)
 
 
-async def test_a_call_the_peer_does_not_know_says_so() -> None:
+@every_call
+@pytest.mark.parametrize("agent", ["", "boreal/99.0.0", f"boreal/{__version__}1"])
+async def test_a_caller_of_another_release_is_refused_but_for_health_checks(name, agent) -> None:
+    server, peer = make_server(), Peer()
+    peer.add_to(server)
+    health.add_health(server)
+    address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
+    await server.start()
+    options = [("grpc.primary_user_agent", agent)]
+    async with grpc.aio.insecure_channel(address, options) as channel:
+        log, bundles = storage_pb2_grpc.StorageLogStub, storage_pb2_grpc.BundlesStub
+        caller = Caller(log(channel), bundles(channel))
+        with (
+            pytest.raises(OtherRelease, match=r"the caller runs.*boreal up"),
+            calling("sn-1", name),
+        ):
+            await CALLS[name][0](caller, [], TIMEOUT_S)
+        answer = await HealthStub(channel).Check(HealthCheckRequest(), timeout=TIMEOUT_S)
+    assert answer.status == answer.SERVING
+    await server.stop(None)
+
+
+async def test_a_server_that_lacks_the_call_is_of_another_release() -> None:
     async with serving(Peer()) as address:
         channel = open_channel(address)
-        unknown: Any = channel.unary_unary("/boreal.StorageLog/Repaint", None, None)
-        with pytest.raises(UnknownCall, match="sn-1 does not know"), calling("sn-1", "Repaint"):
+        unknown: Any = channel.unary_unary("/boreal.v2.StorageLog/Repaint", None, None)
+        with pytest.raises(OtherRelease, match=r"sn-1 runs.*boreal up"), calling("sn-1", "Repaint"):
             await unknown(b"", timeout=TIMEOUT_S)
         await channel.close(None)
 

@@ -63,8 +63,6 @@ _RUNNING_EVENTS: Final = """SELECT CONCAT(event_schema, '.', event_name)
     FROM information_schema.events WHERE status = 'ENABLED' AND @@event_scheduler = 'ON'"""
 _GRANT: Final = f"""GRANT REPLICATION SLAVE, SYSTEM_USER, SELECT, LOCK TABLES, FLUSH_TABLES, PROCESS
     ON *.* TO {NAME}"""
-_LACKS_GRANT: Final = f"SELECT 1 FROM mysql.user WHERE user = '{NAME}' AND select_priv = 'N'"
-"""A query that returns a row if green's account lacks SELECT, as earlier releases created it."""
 _ERRORS: Final = """SELECT last_error_message FROM (
     SELECT last_error_message FROM performance_schema.replication_connection_status UNION
     SELECT last_error_message FROM performance_schema.replication_applier_status_by_worker
@@ -149,10 +147,6 @@ class MysqlDeployment(Deployment):
         Raises BadUsage if an account or an event has changed, or if the binlog is disabled.
         """
         self._require_binlog()
-        if await self._mysqld().session.execute(_LACKS_GRANT):
-            with self._mysqld().own_session() as session:
-                await session.execute(_UNLOGGED)
-                await session.execute(_GRANT)
         record = await self._record()
         for what, fingerprint in (await self._fingerprints()).items():
             if fingerprint != record.get(what):

@@ -48,10 +48,9 @@ async def has_changed(blue: Server, version: str) -> bool:
 
     Temporary tables do not count.
     """
-    schema, *parts = version.split(" ")  # green's agent of an earlier release sends one part
-    if not parts or await _digest(blue, _SCHEMA) != schema:
+    schema, alter_count, definitions = version.split(" ")
+    if await _digest(blue, _SCHEMA) != schema:
         return True
-    alter_count, definitions = parts
     return (
         await _digest(blue, [ALTER_COUNT]) != alter_count
         and await _digest(blue, DEFINITIONS) != definitions

@@ -36,8 +36,7 @@ _USES: Final = {
 }
 """Patterns for the expressions that depend on each setting, as the server prints them.
 
-`date-modes` stands for the SQL modes that decide which dates are valid. The hyphen makes a reader
-of an earlier release pass the savepoint, where an unknown word would stop it.
+`date-modes` stands for the SQL modes that decide which dates are valid.
 """
 _DATE_TYPES: Final = frozenset({"date", "datetime", "time", "timestamp"})
 _END_OF_IMPORT: Final = f"DROP TABLE IF EXISTS `mysql`.`{SOURCE_TABLE}`"

@@ -146,7 +146,7 @@ class ImportChannel:
                     raise Failed(f"the import's channel cannot be changed: {error}") from None
                 self._problem = ""
             return compute_pb2.ImportChannel(
-                state=self._state, problem=self._problem, hazard=self.hazard, knows_authorities=True
+                state=self._state, problem=self._problem, hazard=self.hazard
             )
 
     async def _act(self, mysqld: Mysqld, session: Session, request: ControlImportRequest) -> None:

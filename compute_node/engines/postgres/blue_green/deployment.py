@@ -206,15 +206,14 @@ class PostgresDeployment(Deployment):
 
         Large objects and materialized views are scanned only by `read`.
         """
-        await self._grant()
         return await self._watch(with_rows=False)
 
     async def _watch(self, *, with_rows: bool) -> BlueGreenResponse:
         await self._require_logical_wal()
         record = await load_record(self._server)
-        now = await read_fingerprints(self._server, record, with_rows=with_rows)
         if not record.fingerprints:
             raise BadUsage("blue has no record of the deployment")
+        now = await read_fingerprints(self._server, record, with_rows=with_rows)
         if changed := [what for what in now if now[what] != record.fingerprints.get(what)]:
             raise BadUsage(f"logical replication does not carry blue's change of {changed[0]}")
         ((slots, lag_bytes),) = await _rows(await self._server.session(), _LAG)
@@ -241,8 +240,7 @@ class PostgresDeployment(Deployment):
         async with aclosing(self.own_server()) as server:
             if await self.schema_version(server) != compared.schema_version:
                 raise Failed(
-                    "a table on blue was rewritten or renamed during the comparison, or green's "
-                    "writer runs an earlier release of Boreal and needs a restart. Repeat the "
+                    "a table on blue was rewritten or renamed during the comparison. Repeat the "
                     "switchover"
                 )
         for database in await catalog.open_databases(session):
@@ -327,7 +325,6 @@ class PostgresDeployment(Deployment):
 
         A transaction that has written may be past the extension's check, so it is ended.
         """
-        await self._grant()
         await self._allow_connections()  # a user may have created or closed a database on green
         self.allow_writes()  # PostgreSQL owns the directory, so do not follow a symlink
         (self._pgdata / _BLOCK_FILE).touch(exist_ok=False)
@@ -376,14 +373,6 @@ class PostgresDeployment(Deployment):
     async def take_over(self, contents: BlueContents) -> int:  # noqa: ARG002
         """Make green's WAL durable, and return its end. Replicated commits do not wait for that."""
         return await make_durable(await self._server.session())
-
-    async def _grant(self) -> None:
-        """Grant the deployment's role read access, which earlier releases did not."""
-        session = await self._server.session()
-        if await _rows(
-            session, f"select from pg_roles where rolname = '{NAME}' and not rolbypassrls"
-        ):
-            await _run(session, _GRANT)
 
     async def _allow_connections(self) -> None:
         """Let the deployment's role connect to every open database."""

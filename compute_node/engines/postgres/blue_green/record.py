@@ -11,7 +11,7 @@ import psycopg
 
 from boreal.engines.postgres.compared_server import NO_INDEXES
 from boreal.errors import BadUsage
-from compute_node.engines.postgres.blue_green import fingerprints, fingerprints_format_1, limits
+from compute_node.engines.postgres.blue_green import fingerprints, limits
 from compute_node.engines.postgres.blue_green.read_session import read_session
 from compute_node.engines.postgres.server import catalog
 from compute_node.engines.postgres.server.admin_session import AdminSessions, Connection
@@ -19,10 +19,7 @@ from compute_node.engines.postgres.server.admin_session import AdminSessions, Co
 RECORD_SETTING: Final = "boreal.blue_green"
 FORMAT: Final = 2
 _ADDED: Final = "since format 2"
-"""The key in the stored `fingerprints` that holds the record's fields of format 2.
-
-An agent of release 1.0.0 would fail on a top-level field that it does not know.
-"""
+"""The key in `fingerprints` under which releases 1.1 and 1.2 stored some of the fields."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,25 +47,21 @@ async def load_record(server: AdminSessions) -> Record:
     if not text:
         return Record()
     stored = json.loads(bytes.fromhex(text))
-    added = stored["fingerprints"].pop(_ADDED, {"format": 1})
-    return Record(**stored, **added)
+    added = stored["fingerprints"].pop(_ADDED, {})
+    return Record(**({"format": 1} | stored | added))
 
 
 async def store_record(server: AdminSessions, record: Record) -> None:
     """Store the blue/green deployment's record as a setting of the admin role, replacing
     any other.
     """
-    stored = asdict(record)
-    added = {name: stored.pop(name) for name in ("format", "missing_values")}
-    if record.fingerprints and record.format > 1:
-        stored["fingerprints"][_ADDED] = added
-    text = json.dumps(stored).encode().hex()  # a database's name may have a `=`
+    text = json.dumps(asdict(record)).encode().hex()  # a database's name may have a `=`
     await catalog.record(await server.session(), RECORD_SETTING, text)
 
 
 async def with_fingerprints(server: AdminSessions, record: Record, *, with_rows: bool) -> Record:
-    """Return a copy of a blue/green deployment's record with new fingerprints, in the newest
-    format: hashes of what logical replication does not carry, such as the schema.
+    """Return a copy of a blue/green deployment's record with new fingerprints: hashes of what
+    logical replication does not carry, such as the schema.
 
     With `with_rows`, they also cover large objects and the rows of materialized views.
     """
@@ -76,7 +69,7 @@ async def with_fingerprints(server: AdminSessions, record: Record, *, with_rows:
     for database in await catalog.open_databases(await server.session()):
         async with server.connect(database) as connection:
             missing_values[database] = await _value(connection, fingerprints.MISSING_VALUES)
-    record = replace(record, format=FORMAT, missing_values=missing_values)
+    record = replace(record, missing_values=missing_values)
     taken = await read_fingerprints(server, record, with_rows=with_rows)
     return replace(record, fingerprints=taken)
 
@@ -84,18 +77,19 @@ async def with_fingerprints(server: AdminSessions, record: Record, *, with_rows:
 async def read_fingerprints(
     server: AdminSessions, record: Record, *, with_rows: bool
 ) -> dict[str, str]:
-    """Compute the present fingerprints in the record's format.
+    """Compute the present fingerprints of a deployment. Raises BadUsage if release 1.0 began it.
 
     `with_rows` adds those of large objects and materialized views.
     """
+    if record.format != FORMAT:
+        raise BadUsage("release 1.0 of Boreal began this deployment; delete it and begin again")
     session = await server.session()
-    shared = fingerprints_format_1.SHARED if record.format == 1 else fingerprints.SHARED
-    found = {what: await _value(session, query) for what, query in shared.items()}
+    found = {what: await _value(session, query) for what, query in fingerprints.SHARED.items()}
     for database in await catalog.open_databases(session):
         async with server.connect(database) as connection:
             await connection.execute("set jit = off")  # compiling would take longer than running
             schema = fingerprints.schema(record.missing_values.get(database, "{}"))
-            queries = {"the schema": fingerprints_format_1.SCHEMA if record.format == 1 else schema}
+            queries = {"the schema": schema}
             if with_rows:
                 queries["large objects"] = fingerprints.LARGE_OBJECTS
             for what, query in queries.items():
@@ -140,12 +134,13 @@ async def migrate_catalog(server: AdminSessions) -> None:
     """Run `catalog.migrate`, before clients are admitted, without invalidating a deployment.
 
     Green's writer makes the same changes. A fingerprint that differed before still differs
-    afterwards, and so may any after a crash in between. The record gets the present format.
+    afterwards, and so may any after a crash in between.
     """
     version, record = await catalog.stored_version(server), await load_record(server)
-    if version == version.migrated() and record.format >= FORMAT:
+    if version == version.migrated():
         return
-    before = await read_fingerprints(server, record, with_rows=False) if record.fingerprints else {}
+    is_open = record.fingerprints and record.format == FORMAT
+    before = await read_fingerprints(server, record, with_rows=False) if is_open else {}
     await catalog.migrate(server)
     if intact := [what for what in before if before[what] == record.fingerprints.get(what)]:
         after = await with_fingerprints(server, record, with_rows=False)
