@@ -36,6 +36,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 # Containers need only Docker, make and a POSIX shell. docker compose is a plugin or, on older systems, a program of its own.
 IMAGE  ?= boreal:dev
+RELEASE = $(shell sed -n 's/^__version__ = "\(.*\)"/\1/p' boreal/__init__.py)
 WHEELS := deploy/wheels
 DOWNLOAD_BUILDS = $(BIN)/python -m boreal.local.install_builds --download-only deploy/builds $(ENGINE_VERSIONS)
 SECRETS ?= deploy/secrets
@@ -296,10 +297,16 @@ _download-builds: $(STAMP)
 secrets: image     ## password, certificates and access keys for the containers, made once
 	@BOREAL_IMAGE=$(IMAGE) deploy/make-secrets.sh $(SECRETS) $(CONTAINERS)
 
+# A recipe that names $(MAKE) itself would run even with --dry-run.
+STOP_STACK = $(MAKE) --no-print-directory compose-down ARGS=
+
 compose-start: image secrets
 	$(if $(filter-out docker,$(RUNTIME)),$(error RUNTIME is docker or empty))
 	$(if $(filter-out all one,$(BOREAL_ADDRESSES)),$(error BOREAL_ADDRESSES is all or one))
 	$(if $(filter-out postgres mysql,$(ENGINE)),$(error ENGINE is postgres or mysql))
+	@# Processes of different releases refuse each other, so all containers stop before any is replaced.
+	@running=$$($(COMPOSE) exec -T control boreal --version 2>/dev/null </dev/null) || exit 0; \
+		test "$${running##* }" = "$(RELEASE)" || $(STOP_STACK)
 	@# The control plane starts first: it knows the engine of a cluster that exists already.
 	BOREAL_ENGINE=$(ENGINE) $(COMPOSE_UP) control aws
 	@engine=$$($(ASK_CLUSTER) main --expect="$(ENGINE)") && BOREAL_ENGINE=$$engine $(COMPOSE_UP)

@@ -1,8 +1,10 @@
 """Goal: the last release is upgraded to this checkout while clients write, and no commit is lost.
 
 Method: the namespace is deleted, and installed from the release's image and manifests. Then
-install.sh applies this checkout's. BOREAL_TEST_RELEASED_IMAGE names an image of the release that
-the nodes have already; otherwise it is built from git.
+this checkout's install.sh restarts all pods.
+
+BOREAL_TEST_RELEASED_IMAGE names an image of the release that the nodes have already; otherwise it
+is built from git.
 """
 
 import os
@@ -21,7 +23,8 @@ from tests.kubernetes import kind
 from tests.released.test_upgrade import RELEASES
 from tests.support.waiting import TIMEOUT_S, until
 
-RELEASE = RELEASES["formats-3-to-5"]
+RELEASE = RELEASES["1.2.0"]
+STORAGE = "--selector=app.kubernetes.io/component=storage"
 
 pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(3600)]
 
@@ -79,7 +82,7 @@ def images():
     return {each["image"] for each in containers if each["name"] != "etcd"}
 
 
-def test_a_rolling_upgrade_from_the_last_release(dsn, released_image, released_overlay):
+def test_one_command_upgrades_the_last_release(dsn, released_image, released_overlay):
     kind.kubectl("delete", "namespace", NAMESPACE)
     kind.install(released_overlay)
     with ExitStack() as stack:
@@ -93,6 +96,10 @@ def test_a_rolling_upgrade_from_the_last_release(dsn, released_image, released_o
         until(lambda: images() == {kind.IMAGE}, "all pods to be replaced", 2 * TIMEOUT_S)
         kind.wait_healthy()
         until(lambda: kind.is_healthy("old", 2), "MySQL's writer and reader")
+
+        pods = {pod["metadata"]["uid"] for pod in kind.objects("pods", STORAGE).values()}
+        kind.install()  # of the same release, so nothing stops
+        assert {pod["metadata"]["uid"] for pod in kind.objects("pods", STORAGE).values()} == pods
     for engine, ledger in ledgers.items():
         stall = f"longest write stall {ledger.longest_stall_s():.1f} s"
         print(f"\nupgrade, {engine}: none of {len(ledger.commits)} commits lost, {stall}")
