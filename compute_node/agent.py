@@ -258,6 +258,8 @@ class Agent:
         if request.status.incarnation == self._incarnation.identity:
             if request.status.crashing:
                 self._incarnation.crash_acknowledged.set()
+            if response.reboot:
+                self._builds.stop_instance()
             identity = response.identity
             cluster = ClusterIdentity(
                 id=identity.id,

@@ -43,7 +43,12 @@ class BuildSwitch:
         """
         if build in self.available:
             self._assigned = build
-        if self.is_due and self._running:
+        if self.is_due:
+            self.stop_instance()
+
+    def stop_instance(self) -> None:
+        """Stop the running instance, if there is one, so that the agent starts the next."""
+        if self._running:
             (instance, deadline), self._running = self._running, None
             # A server that hangs in its start never sees the request.
             grace_s = _STOP_S if instance.takes_clients else 0
@@ -66,9 +71,9 @@ class BuildSwitch:
         return engine
 
     async def run(self, instance: Instance) -> None:
-        """Run the instance until it ends or another build is assigned.
+        """Run the instance until it ends or `stop_instance` is called.
 
-        Raises Moved if the instance had to be cancelled for the other build.
+        Raises Moved if the instance had to be cancelled for that.
         """
         deadline = asyncio.timeout(None)
         try:
@@ -78,6 +83,6 @@ class BuildSwitch:
         except TimeoutError:
             if not deadline.expired():
                 raise
-            raise Moved(f"the instance was assigned the build {self._assigned}") from None
+            raise Moved(f"the instance was told to restart, on {self._assigned}") from None
         finally:
             self._running = None

@@ -154,6 +154,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
             answer.host_names.extend(endpoint_addresses(entry.spec, entry.placement))
         if in_image:
             answer.build = assigned_build(entry, request)
+        answer.reboot = entry.rebooted.get(request.status.instance) == request.status.incarnation
         if is_serverless(entry.spec, request.status.instance):
             answer.capacity.CopyFrom(entry.spec.capacity)
         if entry.service.state.current.membership.is_member:

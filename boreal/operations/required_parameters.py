@@ -56,21 +56,14 @@ async def _provide(
     if not (missing or pending):
         return
     reason = f"{identifier_of(spec)} must restart for {', '.join(sorted({*missing, *pending}))}"
-    external = [each.name for each in spec.instances if each.external]
-    if not (external or agrees(f"{reason}, which ends its sessions. Go on?")):
+    if not agrees(f"{reason}, which ends its sessions. Go on?"):
         raise BadUsage(f"{reason}. Nothing was changed; answer y, or say --yes in a script")
     if missing:
         settings = await change_settings(missing, ())
         listed = ", ".join(f"{name}={value}" for name, value in missing.items())
         reporter.notice(f"{identifier_of(spec)} now has what Aurora requires: {listed}")
-    if not any(each.name in needed and each.awaiting_restart for each in settings):
-        return
-    if external:
-        raise BadUsage(
-            f"{reason}. Restart {', '.join(external)}, which Boreal has not started, and repeat "
-            "this command"
-        )
-    await _restart(control.catalog, spec, reporter)
+    if any(each.name in needed and each.awaiting_restart for each in settings):
+        await _restart(control.catalog, spec, reporter)
 
 
 async def _restart(catalog: CatalogClient, spec: ClusterSpec, reporter: Reporter) -> None:
@@ -82,7 +75,11 @@ async def _restart(catalog: CatalogClient, spec: ClusterSpec, reporter: Reporter
         serving = {each.name for each in entry.state.instances if each.serving}
         return serving >= {entry.state.writer, *names}
 
-    began, names = time.monotonic(), [each.name for each in spec.instances if not each.deleting]
+    began = time.monotonic()
     rebooting = await catalog.update(spec.name, reboot, uid=spec.uid)
+    # Nothing starts an external instance that is down. It has the parameters when it returns.
+    alive = {each.name for each in rebooting.state.instances if each.alive}
+    staying = (each for each in spec.instances if not each.deleting)
+    names = [each.name for each in staying if each.name in alive or not each.external]
     await catalog.wait(rebooting.spec, serves, "the instances to restart", needed=names)
     reporter.phase(f"restarted {', '.join(names)}", time.monotonic() - began)

@@ -176,7 +176,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         else:
             entry.save(spec)
             for name in rebooted(spec, before):
-                entry.service.coordinator.announce_restart(name)
+                entry.note_reboot(name)
         return self._describe(entry)
 
     def _check_pause(self, entry: Entry) -> None:

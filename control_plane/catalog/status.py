@@ -40,6 +40,7 @@ def observed(entry: Entry) -> Observed:
             and placed[each.name].restarts == each.restarts
         )
     }
+    stale.update(name for name in entry.rebooted if entry.awaits_reboot(InstanceName(name)))
     durable = entry.service.state.current
     writer = durable.writer
     return Observed(

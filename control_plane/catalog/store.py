@@ -32,7 +32,7 @@ from boreal.rpc.generated.catalog_pb2 import (
     RestoreState,
 )
 from boreal.system.files import sync_directory
-from boreal.types import VolumeId
+from boreal.types import InstanceName, VolumeId
 from control_plane.catalog import exclusions
 from control_plane.catalog.exclusions import Operation
 from control_plane.catalog.start_failures import StartFailures
@@ -98,6 +98,22 @@ class Entry:
     """Whether the entry is being deleted and no instance can commit any more."""
     dropped: bool = False
     tasks: list[asyncio.Task[None]] = field(default_factory=list)
+    rebooted: dict[str, str] = field(default_factory=dict)
+    """The incarnation that the last reboot ends, by the name of an external instance. No runtime
+    can restart such an instance, so the responses to its heartbeats ask its agent.
+    """
+
+    def note_reboot(self, name: InstanceName) -> None:
+        """Record that the spec now asks for a reboot of an instance."""
+        self.service.coordinator.announce_restart(name)
+        is_external = any(each.external and each.name == name for each in self.spec.instances)
+        if is_external and (report := self.service.instances.last_report(name)):
+            self.rebooted[name] = report.status.incarnation
+
+    def awaits_reboot(self, name: InstanceName) -> bool:
+        """Whether an external instance still runs the incarnation that a reboot is to end."""
+        report = self.service.instances.last_report(name)
+        return report is not None and self.rebooted.get(name) == report.status.incarnation
 
     @property
     def is_backed_up(self) -> bool:

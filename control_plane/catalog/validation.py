@@ -281,13 +281,11 @@ def _check_instance_change(instance: InstanceSpec, before: InstanceSpec) -> None
         raise BadUsage(f"{before.name} is being removed")
     if before.HasField("size") and not instance.HasField("size"):
         raise BadUsage(f"the size of {before.name} can be changed, but not removed")
-    fixed = (
-        ("external", "tier", "size", "restarts", "deleting") if before.external else ("external",)
-    )
+    fixed = ("external", "tier", "size", "deleting") if before.external else ("external",)
     if any(getattr(instance, name) != getattr(before, name) for name in fixed):
         raise BadUsage(
-            f"{before.name} was not started by the control plane; change, restart or stop it "
-            "where it was started. With Compose: in its file, by `docker restart` or `docker stop`"
+            f"{before.name} was not started by the control plane; change or stop it where it was "
+            "started. With Compose: in its file, or by `docker stop`"
         )
 
 

@@ -1487,7 +1487,7 @@ class InstanceSpec(_message.Message):
     """Set it, or leave the instance out of an Update, to remove it. A writer is switched over first."""
     external: _builtins.bool
     """Set by the control plane: it reported without having been started by the runtime. It is listed
-    until Control.RemoveInstance forgets it, and only its tags and attributes can be changed.
+    until Control.RemoveInstance forgets it. Its tier and size cannot be changed.
     """
     created_unix_ms: _builtins.int
     """set by the control plane"""

@@ -865,12 +865,17 @@ class ComputeHeartbeatResponse(_message.Message):
     HOST_NAMES_FIELD_NUMBER: _builtins.int
     AURORA_VERSION_FIELD_NUMBER: _builtins.int
     BUILD_FIELD_NUMBER: _builtins.int
+    REBOOT_FIELD_NUMBER: _builtins.int
     locale: _builtins.str
     """ClusterSpec.locale"""
     aurora_version: _builtins.str
     """of MySQL, as its user asked for it, such as 3.08.2; may be empty"""
     build: _builtins.str
     """In containers: the version to run. If it is among `builds`, a server of another one restarts."""
+    reboot: _builtins.bool
+    """The server of the request's incarnation is to restart. Only for an external instance: a runtime
+    reboots the others by replacing their agents.
+    """
     @_builtins.property
     def order(self) -> Global___Order: ...
     @_builtins.property
@@ -915,10 +920,11 @@ class ComputeHeartbeatResponse(_message.Message):
         host_names: _abc.Iterable[_builtins.str] | None = ...,
         aurora_version: _builtins.str = ...,
         build: _builtins.str = ...,
+        reboot: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["capacity", b"capacity", "global_view", b"global_view", "identity", b"identity", "order", b"order"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["aurora_version", b"aurora_version", "build", b"build", "capacity", b"capacity", "global_view", b"global_view", "host_names", b"host_names", "identity", b"identity", "instances", b"instances", "locale", b"locale", "members", b"members", "order", b"order", "settings", b"settings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["aurora_version", b"aurora_version", "build", b"build", "capacity", b"capacity", "global_view", b"global_view", "host_names", b"host_names", "identity", b"identity", "instances", b"instances", "locale", b"locale", "members", b"members", "order", b"order", "reboot", b"reboot", "settings", b"settings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
