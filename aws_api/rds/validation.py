@@ -67,10 +67,12 @@ def check_counts(operation: str, parameters: Mapping[str, Any], *, strict: bool)
     """Raise AwsError for impossible page sizes and counts; if `strict`, for all that AWS
     refuses.
     """
-    page_sizes = _PAGE_SIZES.get(operation, (20, 100)) if strict else (1, _INT)
-    ranges = {"MaxRecords": page_sizes, "NumberOfLines": (0, _INT), "Duration": (0, _INT)}
-    for name, (least, most) in ranges.items():
-        _check_range(name, parameters.get(name, least), least, most)
+    least, most = _PAGE_SIZES.get(operation, (20, 100)) if strict else (1, _INT)
+    page_size = parameters.get("MaxRecords", least)
+    remedy = " To allow it here, run `boreal aws-env --no-like-aurora`." if page_size > 0 else ""
+    _check_range("MaxRecords", page_size, least, most, remedy)
+    for name in ("NumberOfLines", "Duration"):
+        _check_range(name, parameters.get(name, 0), 0, _INT)
 
 
 def check_identifiers(operation: str, parameters: Mapping[str, Any]) -> None:
@@ -125,9 +127,9 @@ def check_certificate(given: str) -> str:
     return given
 
 
-def _check_range(name: str, value: int, least: int, most: int) -> None:
+def _check_range(name: str, value: int, least: int, most: int, remedy: str = "") -> None:
     if not least <= value <= most:
-        raise _invalid(f"Invalid {name}: {value}. It must be between {least} and {most}.")
+        raise _invalid(f"Invalid {name}: {value}. It must be between {least} and {most}.{remedy}")
 
 
 def _invalid(message: str) -> AwsError:

@@ -20,7 +20,7 @@ _REFUSALS = {
 """The SQLSTATE of a rejected connection, by words in its message, since libpq reports none."""
 
 
-def database_error(error: psycopg.Error) -> AwsError:
+def database_error(error: psycopg.Error, hint: str = "") -> AwsError:
     """Format a statement's error as AWS does: `ERROR: …; Position: 15; SQLState: 42P01`."""
     if error.sqlstate is None:
         return connection_lost()
@@ -28,6 +28,8 @@ def database_error(error: psycopg.Error) -> AwsError:
         message = "Multistatements aren't supported."
         return AwsError("ValidationException", message, status=400)
     parts = [f"{error.diag.severity_nonlocalized}: {error.diag.message_primary}"]
+    if hint:
+        parts.append(f"Hint: {hint}")
     if error.diag.statement_position:
         parts.append(f"Position: {error.diag.statement_position}")
     parts.append(f"SQLState: {error.sqlstate}")

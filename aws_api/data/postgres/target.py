@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 import psycopg
+from psycopg.errors import DatatypeMismatch, UndefinedFunction
 
 from aws_api.data.interface import Call, Response, oversize
 from aws_api.data.postgres.binding import Query, bind
@@ -14,8 +16,13 @@ from aws_api.data.postgres.connection import Connection
 from aws_api.data.postgres.errors import database_error, unreachable
 from aws_api.data.postgres.metadata import describe, types_of
 from aws_api.data.postgres.parameters import parse
-from aws_api.data.postgres.values import values_by_name
+from aws_api.data.postgres.values import TEXT, values_by_name
 from aws_api.data.results import wants_metadata, with_rows
+from boreal.engines.differences.model import OPT_OUT
+
+_STRING_HINT = (
+    f"On Aurora a string parameter is text, unless it has a typeHint or a cast. {OPT_OUT}"
+)
 
 
 class PostgresSession(Connection):
@@ -23,6 +30,18 @@ class PostgresSession(Connection):
 
     strict = True
     """Whether a string parameter without a type hint is text, as on AWS."""
+
+    async def prepare(self, query: Query) -> Query:
+        """Prepare the statement. Raises AwsError, with the remedy, if a string may have been
+        refused for being text.
+        """
+        try:
+            return await super().prepare(query)
+        except (UndefinedFunction, DatatypeMismatch) as error:
+            names_text = re.search(r"\btext\b", error.diag.message_primary or "")
+            if self.strict and names_text and TEXT in query.kinds:
+                raise database_error(error, _STRING_HINT) from error
+            raise
 
     async def execute(self, call: Call) -> Response:
         """Run an ExecuteStatement call.

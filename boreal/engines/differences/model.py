@@ -8,6 +8,8 @@ from typing import Final
 
 GUIDE: Final = "https://docs.aws.amazon.com/AmazonRDS/latest/AuroraUserGuide/"
 GITHUB: Final = "https://github.com/"
+OPT_OUT: Final = "To allow it here, run `boreal settings boreal.like_aurora=0`."
+"""The remedy of a refusal that no parameter ends on Aurora."""
 _OFF: Final = frozenset({"0", "off", "false", "no"})
 
 
@@ -39,6 +41,8 @@ class Refusal:
     """
     unless: str = ""
     """A parameter that ends the refusal once the user has turned it on."""
+    remedy: str = OPT_OUT
+    """How to allow it. MySQL's errors have no hint, so there it follows the message."""
     only_with: tuple[tuple[str, str], ...] = ()
     """The settings, as names and values, that the server needs for this refusal to occur."""
     on_reader: bool = False

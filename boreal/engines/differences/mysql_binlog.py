@@ -12,6 +12,8 @@ _WITH_BINLOG: Final = (("binlog_format", "ROW"),)
 _LESS_SAFE: Final = (
     "(you *might* want to use the less safe log_bin_trust_function_creators variable)"
 )
+_ENABLE_BINLOG: Final = "Only the writer allows it, after you set binlog_format and restart."
+_TRUST_CREATORS: Final = "To allow it, set the parameter log_bin_trust_function_creators."
 
 REFUSALS: Final[tuple[Refusal, ...]] = (
     Refusal(
@@ -19,6 +21,7 @@ REFUSALS: Final[tuple[Refusal, ...]] = (
         what="`SHOW BINARY LOGS` on a reader, or until you set `binlog_format`",
         code="1381",
         message="You are not using binary logging",
+        remedy=_ENABLE_BINLOG,
         source=_REPLICATION,
         example="SHOW BINARY LOGS",
     ),
@@ -27,6 +30,7 @@ REFUSALS: Final[tuple[Refusal, ...]] = (
         what="A binlog client on a reader, or until you set `binlog_format`",
         code="1236",
         message="Binary log is not open",
+        remedy=_ENABLE_BINLOG,
         source=_REPLICATION,
         example="",
     ),
@@ -36,6 +40,8 @@ REFUSALS: Final[tuple[Refusal, ...]] = (
         code="1236",
         message="The replication sender thread cannot start in AUTO_POSITION mode: this server has "
         "GTID_MODE = %s instead of ON.",
+        remedy="To allow it, set the parameters gtid-mode and enforce_gtid_consistency to ON, and "
+        "restart.",
         source=f"{GUIDE}mysql-replication-gtid.html",
         example="",
         only_with=_WITH_BINLOG,
@@ -46,6 +52,7 @@ REFUSALS: Final[tuple[Refusal, ...]] = (
         "you set `log_bin_trust_function_creators`",
         code="1419",
         message=f"You do not have the SUPER privilege and binary logging is enabled {_LESS_SAFE}",
+        remedy=_TRUST_CREATORS,
         source=_STORED_PROGRAMS,
         example="DROP FUNCTION IF EXISTS app.one; "
         "CREATE FUNCTION app.one() RETURNS INT DETERMINISTIC RETURN 1",
@@ -57,6 +64,7 @@ REFUSALS: Final[tuple[Refusal, ...]] = (
         code="1418",
         message="This function has none of DETERMINISTIC, NO SQL, or READS SQL DATA in its "
         f"declaration and binary logging is enabled {_LESS_SAFE}",
+        remedy=_TRUST_CREATORS,
         source=_STORED_PROGRAMS,
         example="DROP FUNCTION IF EXISTS app.two; CREATE FUNCTION app.two() RETURNS INT RETURN 2",
         only_with=_WITH_BINLOG,

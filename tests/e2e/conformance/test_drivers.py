@@ -11,12 +11,14 @@ import sys
 from pathlib import Path
 
 import psycopg
+import pymysql
 import pytest
 
 from boreal.engines.postgres.installation import client_program
 from boreal.local.cluster import directory_of
 from boreal.names import IN_IMAGE_VARIABLE
 from tests.e2e.local import LocalCluster
+from tests.e2e.mysql.cluster import connect
 from tests.support import npm
 from tests.support.services import require, unavailable
 from tests.support.waiting import TIMEOUT_S
@@ -146,5 +148,7 @@ def test_in_the_image_the_string_names_no_file(of_engine, monkeypatch):
 
 
 def test_a_connection_without_tls_is_refused_with_the_parameter(of_engine):
-    with pytest.raises(psycopg.OperationalError, match=r"rds\.force_ssl"):
+    with pytest.raises(psycopg.OperationalError, match=r"set the parameter rds\.force_ssl"):
         of_engine["postgres"].connect(sslmode="disable")
+    with pytest.raises(pymysql.OperationalError, match=r"3159.*require_secure_transport"):
+        connect(of_engine["mysql"].dsn, ssl_disabled=True)

@@ -7,6 +7,7 @@ from contextlib import closing
 
 import psycopg
 import pytest
+from psycopg.pq import DiagnosticField
 
 from boreal.engines.differences.postgres_refusals import OFFERED_EXTENSIONS, REFUSALS
 from tests.support.waiting import until
@@ -21,6 +22,13 @@ def test_an_example_of_the_table_fails_with_its_sqlstate(aurora, refusal):
         with pytest.raises(psycopg.Error) as raised:
             session.execute(refused)
     assert raised.value.sqlstate == refusal.code
+
+
+def test_a_change_stream_is_told_the_parameter_that_it_needs(aurora):
+    with aurora.connect(replication="database") as stream:
+        refused = stream.pgconn.exec_(b"CREATE_REPLICATION_SLOT mine TEMPORARY LOGICAL pgoutput")
+    assert refused.error_field(DiagnosticField.SQLSTATE) == b"55000"
+    assert b"rds.logical_replication" in refused.error_field(DiagnosticField.MESSAGE_HINT)
 
 
 def test_a_change_stream_cannot_connect_to_a_reader(aurora):

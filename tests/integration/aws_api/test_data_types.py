@@ -275,7 +275,11 @@ async def test_in_strict_mode_a_string_is_text(server: StockPostgres) -> None:
     async with data_client(server, strict=True) as client:
         code, message = await client.refusal(sql, parameter("a", key))
         assert code == "DatabaseErrorException"
-        assert message.startswith("ERROR: operator does not exist: uuid = text")
+        assert message.startswith("ERROR: operator does not exist: uuid = text; Hint: ")
+        assert "boreal.like_aurora=0" in message
+        assert message.endswith("; SQLState: 42883")
+        for other in ("SELECT missing(:a::int)", "SELECT key = 'a'::text FROM orders"):
+            assert "Hint" not in (await client.refusal(other, parameter("a", key)))[1]
         assert await client.row(sql, parameter("a", key, "UUID")) == [1]
         assert await client.row(f"{sql}::uuid", parameter("a", key)) == [1]
         assert await client.row(sql, parameter("a", None)) == [0]

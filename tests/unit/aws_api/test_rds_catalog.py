@@ -178,7 +178,9 @@ def test_calls_that_need_a_runtime_are_refused_without_one(rds, operation, code)
 def test_a_bad_page_size_is_refused(rds, count, strict):
     if not strict:
         opt_out(rds)
-    assert "Invalid MaxRecords" in rds.refusal("DescribeDBClusters", MaxRecords=count).message
+    message = rds.refusal("DescribeDBClusters", MaxRecords=count).message
+    assert "Invalid MaxRecords" in message
+    assert ("--no-like-aurora" in message) == strict
 
 
 def test_a_small_page_is_served_after_the_opt_out(rds):

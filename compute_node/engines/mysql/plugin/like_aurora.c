@@ -2,7 +2,7 @@
  * The rules of what Aurora refuses.
  *
  * The rules are data (boreal/engines/differences). The agent passes them in aurora_refusals, each
- * as a line "rule|error number|message". Other files detect what a session does, and report it to
+ * as a line "rule|error number|message|remedy". Other files detect a case, and report it to
  * refuse_like_aurora, which only logs it while the setting boreal.like_aurora is off.
  */
 #include "plugin.h"
@@ -15,7 +15,7 @@ enum { MAX_RULES = 64, MESSAGE_BYTES = 512 };
 
 typedef struct Rule
 {
-	const char *name, *message;
+	const char *name, *message, *remedy;
 	unsigned code;
 	bool was_logged;
 } Rule;
@@ -33,10 +33,12 @@ init_like_aurora(void)
 	{
 		char *line = strsep(&rest, "\n");
 		const char *name = strsep(&line, "|"), *code = strsep(&line, "|");
+		const char *message = strsep(&line, "|");
 
 		if (!line)
 			return false;
-		rules[rule_count++] = (Rule){.name = name, .code = atoi(code), .message = line};
+		rules[rule_count++] =
+			(Rule){.name = name, .code = atoi(code), .message = message, .remedy = line};
 	}
 	return text && !(rest && *rest);
 }
@@ -71,7 +73,7 @@ refuse_like_aurora(Session *session, const char *name, const char *object)
 		return false;
 	format_message(rule, object, message);
 	if (options.like_aurora)
-		raise_error(rule->code, "%s", 0, message);
+		raise_error(rule->code, "%s [Aurora refuses this. %s]", 0, message, rule->remedy);
 	else if (!__atomic_exchange_n(&rule->was_logged, true, __ATOMIC_RELAXED))
 		fprintf(stderr, "Aurora would refuse this (%s): %s\n", name, message);
 	return options.like_aurora;

@@ -37,7 +37,8 @@ on_authenticated(Port *port, int status)
 						"no encryption",
 						port->remote_host, port->user_name, port->database_name),
 				 errdetail("rds.force_ssl is on."),
-				 errhint("Connect with sslmode=require, or verify-full.")));
+				 errhint("Connect with TLS, as by sslmode=require, or set the parameter "
+						 "rds.force_ssl to 0. See docs/connecting.md.")));
 	if (prev_auth_hook)
 		prev_auth_hook(port, status);
 }

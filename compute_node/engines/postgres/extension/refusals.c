@@ -3,6 +3,8 @@
  *
  * The lab reads it, to notice an application that hides those errors. They are counted as they are
  * sent, because emit_log_hook misses them under a high log_min_messages.
+ *
+ * On the same way, PostgreSQL's own refusal of logical decoding gets a hint.
  */
 #include "extension.h"
 
@@ -39,12 +41,30 @@ is_refusal(const char *fields)
 			 has_field(fields, PG_DIAG_SOURCE_FUNCTION, "call_enum_check_hook")));
 }
 
+/* Users cannot set wal_level, which the message names. Replication commands have no other hook. */
+static int
+put_with_decoding_hint(const char *body, size_t length)
+{
+	static const char hint[] =
+		"To allow it, set the parameter rds.logical_replication and restart.";
+	const size_t hinted_length = length + sizeof hint + 1;
+	char *hinted = palloc0(hinted_length); /* in ErrorContext, which is reset afterwards */
+
+	memcpy(hinted, body, length);
+	hinted[length - 1] = PG_DIAG_MESSAGE_HINT; /* in place of the zero that ends the fields */
+	memcpy(hinted + length, hint, sizeof hint);
+	return plain->putmessage('E', hinted, hinted_length);
+}
+
 /* The agent is a superuser. The variable tells that without a look at the catalog. */
 static pg_noinline int
 put_error(char type, const char *body, size_t length)
 {
 	if (is_refusal(body) && strcmp(GetConfigOption("is_superuser", false, false), "on") != 0)
 		pg_atomic_fetch_add_u64(client_refusals, 1);
+	if (wal_level < WAL_LEVEL_LOGICAL &&
+		has_field(body, PG_DIAG_SOURCE_FUNCTION, "CheckLogicalDecodingRequirements"))
+		return put_with_decoding_hint(body, length);
 	return plain->putmessage(type, body, length);
 }
 

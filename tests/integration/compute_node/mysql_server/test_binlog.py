@@ -111,7 +111,7 @@ class TestWithoutBinlogFormat:
         assert run(master, "prepare s from 'show master status'", "execute s") == []
         assert run(master, "select 1") == [(1,)]
         for by_gtids in (False, True):
-            with pytest.raises(pymysql.Error, match=r"1236.*Binary log is not open"):
+            with pytest.raises(pymysql.Error, match=r"1236.*Binary log is not open.*binlog_format"):
                 _dump(server, by_gtids=by_gtids)
 
     def test_the_agent_and_boreals_tools_see_the_real_one(self, server, master):
@@ -159,7 +159,9 @@ class TestWithRowFormat:
         for statement in ("show binary logs", "show master status", "show binlog events"):
             assert run(master, statement)
         _dump(server)
-        with pytest.raises(pymysql.Error, match="GTID_MODE = OFF_PERMISSIVE instead of ON"):
+        with pytest.raises(
+            pymysql.Error, match=r"GTID_MODE = OFF_PERMISSIVE instead of ON.*gtid-mode"
+        ):
             _dump(server, by_gtids=True)
 
     @pytest.mark.parametrize(

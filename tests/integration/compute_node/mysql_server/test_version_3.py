@@ -193,7 +193,12 @@ class TestWithTheSwitch:
     def test_what_84_added_is_refused(self, master, refusal):
         *before, last = refusal.example.split("; ")
         run(master, "do 0", *before)
-        assert error_of(master, last) == int(refusal.code)
+        with pytest.raises(pymysql.MySQLError) as raised:
+            run(master, last)
+        code, message = raised.value.args
+        assert code == int(refusal.code)
+        assert message.startswith(refusal.message.partition("%s")[0])
+        assert "boreal settings boreal.like_aurora=0" in message
 
     def test_what_only_resembles_that_is_accepted(self, server, master):
         run(
