@@ -243,6 +243,7 @@ def test_every_process_is_replaced(upgraded):
     former = upgraded.former_processes
     assert {"run/aws.json", "run/warehouse.json", "clusters/dev/run/db-1.json"} <= former.keys()
     assert [name for name, record in former.items() if record.lives] == []
+    clone_and_mysql(upgraded.main)[0].query("select 1")  # a clone starts at its first connection
     until(
         lambda: former.keys() <= running_processes(upgraded.main.directory).keys(),
         "each process to run again",
