@@ -182,11 +182,8 @@ def test_auto_pause_from_another_front_end_outlasts_a_change_of_the_resource():
     assert entry.pause_after_s == 60
 
 
-def test_like_aurora_is_for_a_new_cluster_and_shows_in_the_status():
-    entry = resource(likeAurora=True, instances=0).new_entry()
-    resource().apply_to(entry)
-    assert described(CatalogEntry(spec=entry), {}, NOW)["likeAurora"]
-    with pytest.raises(BadUsage, match="`likeAurora`"):
-        resource(likeAurora=True).apply_to(resource().new_entry())
-    listing = BackupListing(backups=[{"spec": {"name": "shop", "like_aurora": True}}])
-    assert resource(**{"from": {"backup": "shop"}}).new_entry(listing).like_aurora
+def test_the_status_shows_the_setting_like_aurora():
+    spec = resource(instances=0).new_entry()
+    for is_on in (False, True):
+        entry = CatalogEntry(spec=spec, state={"like_aurora": is_on})
+        assert described(entry, {}, NOW)["likeAurora"] is is_on

@@ -321,16 +321,3 @@ def test_nothing_of_another_fleet_is_deleted_while_it_runs(rds):
     ):
         assert "another fleet" in refused.message
     assert rds.records.every(BackupDeletion) == []
-
-
-@pytest.mark.parametrize("like_aurora", [False, True])
-def test_a_restore_has_the_mode_of_its_source(rds, like_aurora):
-    rds.create("app")
-    rds.catalog.entries["app"].spec.like_aurora = like_aurora
-    rds("ModifyDBCluster", **APP, BackupRetentionPeriod=14)
-    rds.now += 1000
-    archive(rds, "app", (-900, -30))
-    rds.control.history_from["app"] = rds.now - 100
-    for ago_s in (10, 500):  # from the storage nodes, and from the archive
-        _, spec = restored(rds, SourceDBClusterIdentifier="app", RestoreToTime=at(rds.now - ago_s))
-        assert spec.like_aurora == like_aurora

@@ -1,4 +1,4 @@
-"""The defaults in postgresql.conf follow the class, the machine and the cluster's mode."""
+"""The defaults in postgresql.conf follow the class, the machine and the settings."""
 
 from __future__ import annotations
 
@@ -51,42 +51,35 @@ def test_max_connections_follows_the_instance_class_up_to_the_machines_memory(
 ):
     monkeypatch.setattr(sizing, "memory_limit_bytes", lambda: machine_mib << 20)
     write_size(config.data_dir, size_of_class(instance_class))
-    assert sizing.sized_defaults(config, ORIGINAL, None, chosen) == {"max_connections": connections}
-    auroras = sizing.sized_defaults(replace(config, like_aurora=True), ORIGINAL, None, chosen)
+    auroras = sizing.sized_defaults(config, ORIGINAL, None, chosen)
     assert (auroras["max_connections"], auroras[CONNECTION_LIMIT]) == (connections, connections)
 
 
-def test_without_an_instance_class_defaults_use_the_machine_only_in_aurora_mode(config):
-    assert sizing.sized_defaults(config, ORIGINAL, None, {}) == {}
-    assert "max_connections" in sizing.sized_defaults(
-        replace(config, like_aurora=True), ORIGINAL, None, {}
-    )
+def test_without_an_instance_class_defaults_use_the_machine(config):
+    assert "max_connections" in sizing.sized_defaults(config, ORIGINAL, None, {})
 
 
 def test_auroras_formulas_give_positive_values_on_the_smallest_instance(config):
     write_size(config.data_dir, Size(cpus=0.05, memory_mib=128))
-    values = sizing.sized_defaults(replace(config, like_aurora=True), ORIGINAL, None, {})
+    values = sizing.sized_defaults(config, ORIGINAL, None, {})
     assert all(int(value) > 0 for value in values.values())
 
 
 @pytest.mark.parametrize(
-    ("like_aurora", "chosen", "wal_level"),
+    ("chosen", "wal_level"),
     [
-        (True, {}, "replica"),
-        (True, {"rds.logical_replication": "On"}, "logical"),
-        (True, {"wal_level": "logical"}, "replica"),
-        (False, {"rds.logical_replication": "0"}, "logical"),
+        ({}, "replica"),
+        ({"rds.logical_replication": "On"}, "logical"),
+        ({"wal_level": "logical"}, "replica"),
+        ({"boreal.like_aurora": "0"}, "replica"),
     ],
 )
-def test_wal_level_follows_rds_logical_replication_only_in_aurora_mode(
-    config, like_aurora, chosen, wal_level
-):
+def test_wal_level_follows_rds_logical_replication(config, chosen, wal_level):
     binaries = PostgresBinaries(home=Path("/nowhere"), account=Account.current())
-    config = replace(config, like_aurora=like_aurora, settings=tuple(chosen.items()))
+    config = replace(config, settings=tuple(chosen.items()))
     assert settings_of(config, binaries)["wal_level"] == wal_level
 
 
 @pytest.mark.parametrize(("major", "forced"), [(16, "0"), (17, "1"), (18, "1")])
 def test_aurora_forces_tls_from_version_17(major, forced):
-    assert defaults_of(MAJORS[major], {}, like_aurora=True)["rds.force_ssl"] == forced
-    assert defaults_of(MAJORS[major], {}, like_aurora=False)["rds.force_ssl"] == "0"
+    assert defaults_of(MAJORS[major], {})["rds.force_ssl"] == forced
