@@ -16,6 +16,7 @@ from aws_api.rds.context import RdsContext
 from aws_api.rds.inventory import Inventory
 from aws_api.rds.refusals import require_own_region, require_primary
 from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster
+from aws_api.refusals import log_allowed
 from aws_api.secrets import store
 from aws_api.wire.errors import AwsError
 from boreal.engines import MYSQL
@@ -75,6 +76,8 @@ def _checked(context: RdsContext, inventory: Inventory, arn: str) -> Cluster:
             f"HttpEndpoint is not enabled for cluster {cluster.name}. Please enable HttpEndpoint "
             "using RDS console or EnableHttpEndpoint, or ModifyDBCluster.",
         )
+    if fields_of(cluster.spec).resource_id and "HttpEndpointEnabled" not in cluster.options:
+        log_allowed("the Data API on a cluster that has not enabled it")
     require_primary(cluster, "DatabaseUnavailableException", "Call the Data API in")
     if cluster.status == STOPPED or not cluster.instances:
         raise AwsError("DatabaseUnavailableException", f"{cluster.name} has no running instance.")

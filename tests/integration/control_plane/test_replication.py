@@ -286,7 +286,7 @@ async def test_a_restore_starts_over_with_the_next_replicator(control):
 
     settings = {"work_mem": "5MB", "max_connections": "300", "fsync": "off"}
     for _ in range(2):
-        await control.seeded(second, settings=settings, foreign=True, like_aurora=True)
+        await control.seeded(second, settings=settings, foreign=True)
     state = (await control.backups.wait_restored(spec)).state
     assert (state.volume_id, state.origin_lsn) == (second.volume_id, 100)
     assert not state.HasField("restore")
@@ -294,7 +294,7 @@ async def test_a_restore_starts_over_with_the_next_replicator(control):
     await control.create("copy", {"source": "back", "lsn": 100})
     for name in ("back", "copy"):
         heard = await control.instance_hears(name)
-        assert (heard.order.kind, heard.like_aurora) == (Order.WRITE, True)
+        assert heard.order.kind == Order.WRITE
         assert (heard.identity.inherited, heard.identity.foreign) == (True, True)
         assert heard.identity.fleet == (await control.beat("r3")).fleet
         assert heard.settings == {"work_mem": "9MB", "max_connections": "300"}

@@ -21,7 +21,7 @@ from boreal.errors import BadUsage, Unreachable
 from boreal.names import FIRST, INSTANCE_NAMES
 from boreal.rpc.edge import open_channel
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec, ClusterState
-from boreal.rpc.generated.control_pb2 import ClusterStatus
+from boreal.rpc.generated.control_pb2 import ChosenSetting, ClusterStatus
 from boreal.rpc.generated.replicator_pb2 import BackupListing
 
 ENGINE = {"Engine": "aurora-postgresql"}
@@ -48,6 +48,7 @@ class FakeCatalog:
         if spec.origin.HasField("archive") or spec.origin.source_region:
             state = ClusterState(phase=ClusterState.CREATING, restore={})
         entry = self.entries[spec.name] = CatalogEntry(spec=spec, state=state)
+        entry.state.like_aurora = True
         entry.spec.uid, entry.spec.generation = uuid.uuid4().hex, 1
         entry.spec.created_unix_ms = spec.created_unix_ms or round(self.clock() * 1000)
         return deepcopy(entry)
@@ -154,6 +155,7 @@ class FakeControl:
             raise BadUsage("it can only be raised")
         before = self.settings.get(self.cluster, {})
         self.settings[self.cluster] = {k: v for k, v in before.items() if k not in reset} | chosen
+        return [ChosenSetting(name=k, value=v) for k, v in self.settings[self.cluster].items()]
 
 
 class FakeRds:

@@ -169,14 +169,14 @@ def test_versions_and_classes_are_offered(rds):
     assert not classes(**MYSQL, EngineVersion="5.7.mysql_aurora.2.12.5")
 
 
-def test_only_a_major_upgrade_restarts_the_instances(rds):
+def test_only_a_change_of_the_version_restarts_the_instances(rds):
     def status():
         return rds.instances()["app-1"]["DBInstanceStatus"]
 
     rds.create("app", **MYSQL, EngineVersion=V3)
     rds.catalog.entries["app"].state.volume_id = ""  # no writer has started
     rds("CreateDBInstance", **INSTANCE, **MYSQL)
-    rds("ModifyDBCluster", **APP, EngineVersion="8.0.mysql_aurora.3.12.0")
+    rds("ModifyDBCluster", **APP, EngineVersion=V3)
     assert status() != "upgrading"
-    rds("ModifyDBCluster", **APP, EngineVersion=V84, AllowMajorVersionUpgrade=True)
+    rds("ModifyDBCluster", **APP, EngineVersion="8.0.mysql_aurora.3.12.0")
     assert status() == "upgrading"
