@@ -12,6 +12,7 @@ from aws_api.data.mysql.target import MysqlTarget
 from aws_api.data.postgres.target import PostgresTarget
 from aws_api.engines.postgres_master_user import dsn
 from aws_api.rds import master_user
+from aws_api.rds.attributes import fields_of
 from aws_api.rds.context import RdsContext
 from aws_api.rds.inventory import Inventory
 from aws_api.rds.refusals import require_own_region, require_primary

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from aws_api import names
 from aws_api.rds import storage_types
+from aws_api.refusals import log_allowed
 from aws_api.wire.errors import AwsError
 from boreal.errors import BadUsage
 from boreal.model.capacity import MAX_ACU, STEP_ACU, CapacityRange
@@ -67,10 +68,13 @@ def check_counts(operation: str, parameters: Mapping[str, Any], *, strict: bool)
     """Raise AwsError for impossible page sizes and counts; if `strict`, for all that AWS
     refuses.
     """
-    least, most = _PAGE_SIZES.get(operation, (20, 100)) if strict else (1, _INT)
+    least, most = _PAGE_SIZES.get(operation, (20, 100))
     page_size = parameters.get("MaxRecords", least)
-    remedy = " To allow it here, run `boreal aws-env --no-like-aurora`." if page_size > 0 else ""
-    _check_range("MaxRecords", page_size, least, most, remedy)
+    if strict or page_size < 1:
+        remedy = " To allow it here, run `boreal aws-env --no-like-aurora`." * (page_size > 0)
+        _check_range("MaxRecords", page_size, least, most, remedy)
+    elif not least <= page_size <= most:
+        log_allowed("MaxRecords outside of the call's range")
     for name in ("NumberOfLines", "Duration"):
         _check_range(name, parameters.get(name, 0), 0, _INT)
 

@@ -63,7 +63,9 @@ class MemoryStore:
 
 def task_of(uid="shop", *, days=1, volume="vol-1", **spec):
     return BackupTask(
-        spec=ClusterSpec(uid=uid, name=uid, backup_retention_days=days, aurora_defaults=True, **spec),
+        spec=ClusterSpec(
+            uid=uid, name=uid, backup_retention_days=days, aurora_defaults=True, **spec
+        ),
         settings={"archive_note": "a secret setting"},
         volumes=[ArchivedVolume(volume_id=volume, from_unix_ms=BEGIN_US // 1000)],
     )

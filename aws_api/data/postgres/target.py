@@ -16,8 +16,9 @@ from aws_api.data.postgres.connection import Connection
 from aws_api.data.postgres.errors import database_error, unreachable
 from aws_api.data.postgres.metadata import describe, types_of
 from aws_api.data.postgres.parameters import parse
-from aws_api.data.postgres.values import TEXT, values_by_name
+from aws_api.data.postgres.values import TEXT, UNKNOWN, values_by_name
 from aws_api.data.results import wants_metadata, with_rows
+from aws_api.refusals import log_allowed
 from boreal.engines.differences.model import OPT_OUT
 
 _STRING_HINT = (
@@ -35,6 +36,10 @@ class PostgresSession(Connection):
         """Prepare the statement. Raises AwsError, with the remedy, if a string may have been
         refused for being text.
         """
+        if any(each.type_oid == UNKNOWN and each.data is not None for each in query.values):
+            log_allowed(
+                "a string without a typeHint or a cast, wherever it does not stand for text"
+            )
         try:
             return await super().prepare(query)
         except (UndefinedFunction, DatatypeMismatch) as error:

@@ -259,7 +259,7 @@ _EVICTION = _number(
     EVICTION_SETTING, 0, 0, MAX_EVICTION_MIB, "MiB of WAL kept for a storage node that lags."
 )
 _OF_ZERO_ETL = (
-    _flag(name, 0, "Aurora's zero-ETL integrations check it. It changes nothing else.")
+    _flag(name, 0, "As on Aurora, CreateIntegration checks it. The server lacks it.")
     for name in ("aurora_enhanced_binlog", "binlog_backup", "binlog_replication_globaldb")
 )
 OF_THE_AGENT: Final = {each.name: each for each in (_RPO, _SCALE_DOWN, _EVICTION)} | {

@@ -154,8 +154,10 @@ class FakeControl:
         if self.cluster in self.refusing:
             raise BadUsage("it can only be raised")
         before = self.settings.get(self.cluster, {})
-        self.settings[self.cluster] = {k: v for k, v in before.items() if k not in reset} | chosen
-        return [ChosenSetting(name=k, value=v) for k, v in self.settings[self.cluster].items()]
+        after = {k: v for k, v in before.items() if k not in reset} | dict(chosen)
+        if chosen or reset:
+            self.settings[self.cluster] = after
+        return [ChosenSetting(name=k, value=v) for k, v in after.items()]
 
 
 class FakeRds:

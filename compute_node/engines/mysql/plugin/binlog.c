@@ -189,8 +189,8 @@ refuse_function(Lexer lexer)
 
 /*
  * The dump of a server with GTIDs turns the binlog off and sets gtid_purged. No user may do that,
- * and a reload needs neither. Only mysqldump's spelling is ignored; any other gets the usual error,
- * and so does this one unless boreal.like_aurora is off.
+ * and a reload needs neither. With boreal.like_aurora off, mysqldump's spelling is ignored. Any
+ * other gets the usual error.
  */
 void
 ignore_dump_settings(Session *session, Lexer after_set)
@@ -202,13 +202,13 @@ ignore_dump_settings(Session *session, Lexer after_set)
 	};
 	const char *start = next_token(&after_set).start;
 
-	for (size_t i = 0; !options.like_aurora && i < sizeof assignments / sizeof *assignments; i++)
+	for (size_t i = 0; i < sizeof assignments / sizeof *assignments; i++)
 	{
 		const size_t length = strlen(assignments[i]);
 
 		if ((size_t) (after_set.end - start) < length || memcmp(start, assignments[i], length) != 0)
 			continue;
-		refuse_like_aurora(session, "dump_settings", NULL); /* it only logs */
-		overwrite(start, strcspn(assignments[i], "="), "@mysqldump_ignored");
+		if (!refuse_like_aurora(session, "dump_settings", NULL) && !options.like_aurora)
+			overwrite(start, strcspn(assignments[i], "="), "@mysqldump_ignored");
 	}
 }

@@ -2,6 +2,8 @@
 
 import pytest
 
+from boreal.engines import POSTGRES
+from boreal.engines.required_parameters import for_integration
 from tests.support.aws_api.fake_warehouse import FakeWarehouse
 from tests.support.aws_api.guarded import aws
 
@@ -21,7 +23,8 @@ def namespace(aws):
 
 @pytest.fixture
 def valid(rds, namespace):
-    """Parameters of CreateIntegration."""
+    """Parameters of CreateIntegration, for a source that has what Aurora requires."""
+    rds.control.settings["main"] = for_integration(POSTGRES, {})
     return {
         "IntegrationName": "orders",
         "SourceArn": rds.context.arn("cluster", "main"),

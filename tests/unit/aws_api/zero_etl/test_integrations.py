@@ -194,9 +194,9 @@ def test_a_group_takes_auroras_parameters_for_zero_etl(rds, family):
     rds("ModifyDBClusterParameterGroup", **group, Parameters=given)
     shown = rds("DescribeDBClusterParameters", **group, Source="user")["Parameters"]
     assert {each["ParameterName"]: each["ParameterValue"] for each in shown} == chosen
-    assert rds.control.settings.get("shop", {}) == (
-        chosen if "postgresql" in family else {"binlog_format": "ROW"}
-    )
+    assert rds.control.settings.get("shop", {}) == {
+        name: value for name, value in chosen.items() if name != "binlog_row_image"
+    }
     wrong = [given[-1] | {"ParameterValue": "minimal"}]
     refused = rds.refusal("ModifyDBClusterParameterGroup", **group, Parameters=wrong)
     assert "can only be" in refused.message
