@@ -328,7 +328,7 @@ class Agent:
             self.engine = await self._builds.load(self.engine)
             # Starts that failed on the former build say nothing about the bundles.
             self._bundle_choice = (order.volume, BundleChoice())
-            await self.engine.apply_settings(self._chosen_settings)
+        await self.engine.apply_settings_for_start(self._chosen_settings)
         if order.kind is OrderKind.CREATE_VOLUME:
             await self._bootstrap(order)
         else:

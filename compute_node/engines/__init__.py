@@ -274,6 +274,10 @@ class Engine(ABC):
     async def apply_settings(self, chosen: Mapping[str, str]) -> None:
         """Validate the cluster's settings and keep the valid ones. Called for every heartbeat."""
 
+    async def apply_settings_for_start(self, chosen: Mapping[str, str]) -> None:
+        """Apply the settings, and return only when a server that starts now would have them."""
+        await self.apply_settings(chosen)
+
     @abstractmethod
     async def describe_settings(
         self, instance: Instance | None, proposed: Mapping[str, str], names: Collection[str]

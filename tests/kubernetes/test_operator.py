@@ -40,6 +40,10 @@ def test_the_life_of_a_resource(k8s):
     (reported,) = json.loads(k8s.boreal("status", "--json", "--cluster=dev"))["compute"]
     assert (instance["AvailabilityZone"], reported["zone"]) == ("us-west-2b", "b")
 
+    k8s.apply("dev", **spec, likeAurora=False)
+    until(lambda: k8s.query("dev-writer", "show boreal.like_aurora") == [("off",)], "the opt-out")
+    k8s.apply("dev", **spec)
+
     # Another front end's change stays until the resource is changed.
     k8s.boreal("add-reader", "--cluster=dev")
     k8s.wait_told("dev", "1/1")

@@ -24,14 +24,14 @@ from tests.support.incidents import expect
 
 SETTINGS = """select name, setting from pg_settings where name !~ '^(ssl|unix_socket|primary_conn)'
     and name not in ('port', 'cluster_name', 'shared_preload_libraries', 'recovery_end_command')
-    and name !~ '_(file|directory)$|^boreal\\.(?!like_aurora)'"""
+    and name !~ '(file|directory)$|^boreal\\.(?!like_aurora)'"""
 FOLLOW_THE_MACHINE = {
     *("max_connections", "rds.extensions"),
     *("shared_memory_size", "shared_memory_size_in_huge_pages"),
 }
 """The settings that a lenient cluster now has as one that was like Aurora has them."""
 VARIABLES = "select " + ", ".join(f"@@{each.name}" for each in mysql_defaults.DEFAULTS)
-CHANGES = "select count(*) from pg_logical_slot_peek_changes('kept', null, null)"
+CHANGES = "select data from pg_logical_slot_peek_changes('kept', null, null) where data ~ '^table'"
 REFUSED = "begin; create role streamer replication; rollback"
 
 
@@ -70,8 +70,7 @@ def upgraded(tmp_path_factory):
         old = ReleasedCluster(directory, program)
         expect("traceback", matching="_schedule_rpc_coro")  # the release may print it as it stops
         archive = (f"--archive={(scratch / 'archive').as_uri()}", "--archive-timeout=1s")
-        chosen = ("--setting=autovacuum_naptime=7", "--setting=rds.logical_replication=0")
-        old.up("--readers=0", *archive, *chosen)
+        old.up("--readers=0", *archive, "--setting=autovacuum_naptime=7")
         logical = "--setting=rds.logical_replication=1"
         old.boreal("create", "strict", "--pause-after=never", "--like-aurora", logical)
         old.boreal("create", "shop", "--pause-after=never", "--engine=mysql")
@@ -105,7 +104,7 @@ def test_a_cluster_that_was_like_aurora_is_unchanged(upgraded):
 
 def test_both_have_their_slots(upgraded):
     for each in (upgraded.main, others(upgraded.main)[0]):
-        assert each.query(CHANGES) == [(3,)]
+        assert each.query(CHANGES) == [("table public.t: INSERT: n[integer]:7",)]
 
 
 def test_mysql_has_its_binlog_and_still_refuses_a_value_that_is_too_long(upgraded):

@@ -89,6 +89,12 @@ class PostgresEngine(Engine):
         """
         await self._settings.take(self.config, chosen, self.capacity)
 
+    async def apply_settings_for_start(self, chosen: Mapping[str, str]) -> None:
+        """Apply the settings, and wait for their trial start, which a heartbeat does not."""
+        await self._settings.wait_for_trial()  # of older settings
+        await self.apply_settings(chosen)
+        await self._settings.wait_for_trial()
+
     async def describe_settings(
         self, instance: Instance | None, proposed: Mapping[str, str], names: Collection[str]
     ) -> list[compute_pb2.SettingState]:

@@ -220,7 +220,12 @@ def test_a_store_of_format_6_has_no_replica_volume_and_no_backup(path: Path) -> 
 def test_a_spec_of_format_5_gets_the_engine_postgres(path: Path) -> None:
     write_store(path, 5, """INSERT INTO spec VALUES (1, '{"name": "main", "uid": "1"}')""")
     state = ControlState.open(path)
-    assert json.loads(state.spec()) == {"name": "main", "uid": "1", "engine": "postgres"}
+    assert json.loads(state.spec()) == {
+        "name": "main",
+        "uid": "1",
+        "engine": "postgres",
+        "aurora_defaults": False,
+    }
     state.close()
 
 

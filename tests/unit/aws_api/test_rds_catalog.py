@@ -11,6 +11,7 @@ import pytest
 from botocore.session import Session
 
 from aws_api.records import Private, Secret
+from aws_api.refusals import log_allowed
 from aws_api.secrets import store
 from aws_api.wire.errors import AwsError
 from boreal.migration.record import Record, Stage
@@ -183,13 +184,16 @@ def test_a_bad_page_size_is_refused(rds, count, strict):
     assert ("--no-like-aurora" in message) == strict
 
 
-def test_a_small_page_is_served_after_the_opt_out(rds):
+def test_a_small_page_is_served_and_logged_once_after_the_opt_out(rds, caplog):
+    log_allowed.cache_clear()
     rds.create("app")
     opt_out(rds)
     page = rds("DescribeDBClusters", MaxRecords=1)
     rest = rds("DescribeDBClusters", Marker=page["Marker"])
     found = [each["DBClusterIdentifier"] for each in page["DBClusters"] + rest["DBClusters"]]
     assert found == ["app", "main"]
+    rds("DescribeDBClusters", MaxRecords=2)
+    assert caplog.messages.count("Aurora would refuse this") == 1
 
 
 @pytest.mark.parametrize(

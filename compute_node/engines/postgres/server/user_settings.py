@@ -173,6 +173,11 @@ class UserSettings:
         if self._taking is not None:
             await asyncio.wait({self._taking}, timeout=None if self._chosen is None else _WAIT_S)
 
+    async def wait_for_trial(self) -> None:
+        """Wait until the validation that `take` has begun is complete."""
+        if self._taking is not None:
+            await asyncio.wait({self._taking})
+
     async def _take(self, chosen: Mapping[str, str], capacity: CapacityRange | None) -> None:
         given = {**dict(self._config.settings), **chosen}
         defaults = sized_defaults(self._config, self._binaries.major, capacity, given)
@@ -205,8 +210,7 @@ class UserSettings:
         The result also lists any other setting that has a problem or awaits a restart. Raises
         BadUsage for an invalid new value, and otherwise NotNow if `postgres` is None.
         """
-        if self._taking is not None:
-            await asyncio.wait({self._taking})
+        await self.wait_for_trial()
         known, present = self._chosen, self._validation
         if known is None:
             raise NotNow(f"{self._config.name} has not heard from the control plane yet")
