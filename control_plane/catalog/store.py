@@ -352,8 +352,6 @@ class Catalog:
         if given is not None:
             spec.MergeFrom(given)
             spec.aurora_defaults = True
-        if entry.service.state.current.volume:
-            spec.major = 0  # releases without specs ran only PostgreSQL 16
         entry.service.state.save_spec(_encode(spec))
         entry.spec = spec
 

@@ -50,6 +50,20 @@ LISTING = BackupListing(
 )
 
 
+@pytest.mark.parametrize(
+    ("spec", "stored"),
+    [
+        ({}, 17),
+        ({"engineVersion": "16"}, 0),
+        ({"engine": "mysql"}, 0),
+        ({"from": {"cluster": "main"}}, 0),  # the control plane fills in the source's
+        ({"from": {"backup": "u2"}}, 0),  # a backup of 16
+    ],
+)
+def test_only_an_empty_cluster_gets_the_default_major(spec, stored):
+    assert resource(**spec).new_entry(LISTING).major == stored
+
+
 def test_a_restore_has_the_engine_and_the_encryption_of_its_backup():
     restored = resource(**{"from": {"backup": "shop", "archive": "s3://b", "at": "1 hour ago"}})
     assert restored.archive.url == "s3://b"

@@ -261,6 +261,16 @@ def test_the_answers_are_the_same(upgraded):
     assert [found[name][0][0] for name in ("main", "dev", "shop")] == [6000, 600, 900]
 
 
+def test_its_clusters_stay_on_16_and_a_new_one_runs_17(upgraded):
+    major = "select current_setting('server_version_num')::int / 10000"
+    with clone(upgraded.main, "old") as copy, created(upgraded.main, "new") as new:
+        assert [each.query(major) for each in (upgraded.main, copy, new)] == [
+            [(16,)],
+            [(16,)],
+            [(17,)],
+        ]
+
+
 def test_the_mysql_volume_has_got_auroras_procedures(upgraded):
     shop = clone_and_mysql(upgraded.main)[1]
     shop.query("call mysql.rds_rotate_slow_log")

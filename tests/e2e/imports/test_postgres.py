@@ -164,7 +164,8 @@ update indexed set n = 2; update typed set n = '{2}';
 
 @pytest.fixture(scope="module")
 def source():
-    with running_source() as running:
+    """An older major than the new clusters', and the last that has adminpack."""
+    with running_source(16) as running:
         yield running
 
 

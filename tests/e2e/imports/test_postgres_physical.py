@@ -289,7 +289,8 @@ def test_a_sequence_that_a_client_draws_from_is_not_set_back(source):
 def test_what_appears_later_on_the_source_stops_the_import(fleet, source, name):
     server = source.server
     fleet.boreal("import", name, "--from", source.url("postgres"), "--yes")
-    server.run("create extension adminpack")
+    renamed = "update pg_extension set extname = 'adminpack' where extname = 'tcn'"
+    server.run(f"create extension tcn; {renamed}")  # 17 has none that Boreal refuses
     assert "postgres: adminpack" in fleet.boreal("import", name, "--finish", check=False)
     server.run("drop extension adminpack")
     assert problems(fleet, name) == ""

@@ -84,8 +84,7 @@ def create_all(connection: psycopg.Connection[tuple[object, ...]]) -> tuple[set[
 def test_the_master_user_creates_them(cluster: LocalCluster) -> None:
     with cluster.connect() as connection:
         created, closed = create_all(connection)
-        refused(connection, *(f"create extension {name}" for name in closed))
-    assert closed == {"adminpack"}
+    assert closed == set()  # 16 has adminpack: see test_majors.py
     assert created >= _NEEDED
 
 
@@ -96,7 +95,6 @@ def test_what_reaches_further_stays_refused(cluster: LocalCluster) -> None:
             connection,
             "create foreign table t (line text) server files options (filename '/etc/passwd')",
             "create foreign table t (line text) server files options (program 'id')",
-            "create extension adminpack version '1.0'",
             "select get_raw_page('pg_class', 0)",
             "select heap_force_kill('pg_class'::regclass, array['(0,1)'::tid])",
             "select * from pg_get_wal_stats('0/0', '0/1')",

@@ -53,6 +53,9 @@ def test_data_survives_cold_reads_a_failover_and_a_clone(fleet, major):
         fleet.boreal("create", "sixteen", "--engine-version=16.5")
         cluster = in_fleet(fleet, "sixteen")
         cluster.boreal("add-reader")
+        for version in ("", "version '1.0'"):  # later majors lack this extension
+            with pytest.raises(psycopg.errors.InsufficientPrivilege):
+                cluster.query(f"create extension adminpack {version}")
     assert major_of(cluster) == major
     lz4_and_icu = "" if major == 16 else 'compression lz4 collate "de-x-icu"'
     cluster.query(f"create table t (id int primary key, n int, body text {lz4_and_icu})")

@@ -40,6 +40,7 @@ _DIFFERENCES = {
     "wal_retrieve_retry_interval": _REPLAY,
     **dict.fromkeys(("synchronous_standby_names", "wal_sender_timeout"), "the quorum of storage"),
     **dict.fromkeys(("effective_io_concurrency", "maintenance_io_concurrency"), _READ_AHEAD),
+    "io_combine_limit": _READ_AHEAD,
     "recovery_prefetch": "it would fetch the pages whose records a reader skips",
     "boreal.skip_redo": "a reader replays only the records of pages that it holds",
     "wal_level": "logical replication works at once",

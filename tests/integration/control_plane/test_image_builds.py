@@ -6,6 +6,8 @@ Method: a control plane in this process, and heartbeats that list the builds of 
 
 import pytest
 
+from boreal.engines.downloads import image_versions
+from boreal.engines.majors import DEFAULT, ORIGINAL, stored
 from boreal.errors import BadUsage
 from boreal.rpc.edge import calling
 from boreal.rpc.generated import control_pb2_grpc
@@ -15,7 +17,7 @@ from control_plane.runtime.builds import BUNDLED
 from control_plane.runtime.image_builds import ImageBuilds
 from tests.support.control_plane.fleet import served
 from tests.support.control_plane.members import Instance
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until_async
 
 
 @pytest.mark.parametrize(
@@ -51,3 +53,20 @@ async def test_an_image_without_the_clusters_build(tmp_path, engine, build, bund
         assert f"ENGINE_VERSIONS={build}" in refusal.value.message
         assert await assigned(bundled, build) == build
         assert await assigned()  # its options chose a server, so it lists no builds
+
+
+@pytest.mark.parametrize("major", [DEFAULT, ORIGINAL], ids=lambda each: each.number)
+async def test_every_image_runs_the_default_major_and_16(tmp_path, major):
+    runtime = Runtime()
+    runtime.builds = ImageBuilds(tmp_path / "engine")
+    first = ClusterSpec(engine="postgres", major=stored(major))
+    async with served(tmp_path, runtime, first=first) as (channel, _, _):
+        stub = control_pb2_grpc.ControlStub(channel)
+        request = Instance(stub, "db-1").request()
+        request.engine, request.status.engine.version = "postgres", ORIGINAL.bundled
+        request.builds.extend((ORIGINAL.bundled, *image_versions("postgres")))
+
+        async def is_assigned():
+            return (await stub.ComputeHeartbeat(request, timeout=TIMEOUT_S)).build == major.bundled
+
+        await until_async(is_assigned)

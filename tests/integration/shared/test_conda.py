@@ -94,7 +94,7 @@ def start_download(home):
         f"conda_lock.LOCK_FILE = pathlib.Path('{conda_lock.LOCK_FILE}');"
         f"runpy.run_module('{installation.__name__}', run_name='__main__')"
     )
-    command = [sys.executable, "-c", program, home]
+    command = [sys.executable, "-c", program, home, "16"]
     return subprocess.Popen(command, stderr=subprocess.PIPE, text=True)
 
 

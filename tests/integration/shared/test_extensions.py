@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from boreal.engines.majors import DEFAULT
 from boreal.engines.postgres.extensions import POLICIES, control_file, script
-from boreal.engines.postgres.installation import bundled, from_pypi
+from boreal.engines.postgres.installation import bundled, from_pypi, of_version
 
 _HARMLESS = ("ALTER", "COMMENT", "CREATE", "DROP", "GRANT", "REVOKE")
 """Statements that define objects and call nothing, except CREATE TABLE AS."""
@@ -20,7 +21,8 @@ _HARMLESS = ("ALTER", "COMMENT", "CREATE", "DROP", "GRANT", "REVOKE")
 def scripts() -> dict[str, list[Path]]:
     """The installed scripts of the extensions that Boreal marks trusted."""
     found: dict[str, list[Path]] = {}
-    for home, share in {(each.home, each.share) for each in (bundled(), from_pypi())}:
+    builds = (of_version(DEFAULT.bundled), bundled(), from_pypi())
+    for home, share in {(each.home, each.share) for each in builds}:
         for path in sorted((home / share / "extension").glob("*.sql")):
             name = path.name.partition("--")[0]
             if name in POLICIES and POLICIES[name].trusted:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import pytest
 
 from boreal.engines import MYSQL, POSTGRES, versions
+from boreal.engines.majors import DEFAULT
 from boreal.engines.postgres import installation
 from boreal.engines.versions import untested
 from boreal.errors import BadUsage
@@ -60,7 +61,7 @@ async def test_a_build_that_is_too_old_is_refused(tmp_path, monkeypatch, old, ol
     with pytest.raises(BadUsage, match=refusal):
         install_builds.download(old, tmp_path / "image", allow_untested=True)
     await builds.add(str(fake_build(tmp_path / "oldest", oldest)))
-    assert [each.version for each in builds.known] == [oldest]
+    assert [each.version for each in builds.known] == [DEFAULT.bundled, oldest]
 
 
 async def test_a_build_is_added_only_with_the_option(tmp_path, newer):
@@ -68,9 +69,9 @@ async def test_a_build_is_added_only_with_the_option(tmp_path, newer):
     for source in (newer, "16.99", "8.4.99"):
         with pytest.raises(BadUsage, match="--allow-untested-version"):
             await builds.add(source)
-    assert not builds.known
+    assert [each.version for each in builds.known] == [DEFAULT.bundled]
     await builds.add(newer, allow_untested=True)
-    assert [each.version for each in builds.known] == ["16.100"]
+    assert [each.version for each in builds.known] == [DEFAULT.bundled, "16.100"]
 
 
 @pytest.mark.parametrize(
