@@ -50,7 +50,8 @@ def major_of(cluster):
 def test_data_survives_cold_reads_a_failover_and_a_clone(fleet, major):
     cluster = fleet
     if major == 16:
-        fleet.boreal("create", "sixteen", "--engine-version=16.5")
+        options = ("--no-like-aurora", "--setting=rds.logical_replication=1")
+        fleet.boreal("create", "sixteen", "--engine-version=16.5", *options)
         cluster = in_fleet(fleet, "sixteen")
         cluster.boreal("add-reader")
         for version in ("", "version '1.0'"):  # later majors lack this extension
