@@ -120,7 +120,7 @@ services:
       BOREAL_TLS_DIR: /etc/boreal/tls
       BOREAL_ENGINE: ${BOREAL_ENGINE:-postgres}
       BOREAL_ENGINE_VERSION: ${BOREAL_ENGINE_VERSION:-}
-      # 0 creates the fleet without Aurora's refusals and defaults.
+      # With 0, `main` and new clusters only log what Aurora refuses.
       BOREAL_LIKE_AURORA:
       BOREAL_DEFAULT_BUILDS:
       # Both count only at the first start. `make compose-global-up` sets them.

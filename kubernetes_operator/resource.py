@@ -23,6 +23,7 @@ from boreal.client.kubernetes_api import (
     ordinal,
 )
 from boreal.client.recovery_target import RecoveryTarget, parse
+from boreal.engines import MYSQL, majors
 from boreal.engines.versions import ask_for_build, chosen_major
 from boreal.errors import BadUsage
 from boreal.model.capacity import CapacityRange
@@ -125,6 +126,8 @@ class Resource:
                 entry.origin.source = origin["cluster"]
                 entry.origin.lsn, entry.origin.unix_us = target.lsn or 0, target.unix_us
         self.apply_to(entry)
+        if version and entry.origin.source and entry.engine != MYSQL:
+            entry.major = majors.numbered(entry.major).number  # 0 would ask for the source's
         return entry
 
     def is_applied_to(self, entry: ClusterSpec) -> bool:

@@ -120,7 +120,7 @@ class Experiment:
     expectations: tuple[ExpectationSpec, ...]
     settings: Mapping[str, str] = field(default_factory=dict)
     like_aurora: bool | None = None
-    """Whether a temporary cluster has Aurora's refusals and defaults; None for the default."""
+    """Whether a temporary cluster refuses what Aurora refuses; None for the default."""
     capacity: CapacityRange | None = None
     """The serverless capacity range of a temporary cluster's instances; None if they are
     unlimited.

@@ -54,9 +54,12 @@ CLUSTER: Final = _Kind(
 INSTANCE: Final = _Kind(prefix="parameters", noun="DBParameterGroup", arn="pg", missing=_NOT_FOUND)
 
 
-async def apply_group(context: RdsContext, cluster: Cluster) -> None:
+async def apply_group(
+    context: RdsContext, cluster: Cluster, former: Collection[str] | None = None
+) -> None:
     """Give a cluster the settings of its groups, and reset those that only other groups set.
 
+    `former` names what its previous groups set, if those are known.
     A secondary has its primary's settings. `apply_first_group` applies its group later.
     """
     if cluster.is_secondary:
@@ -67,14 +70,15 @@ async def apply_group(context: RdsContext, cluster: Cluster) -> None:
     of_any_group = {name for each in groups for name in each.values}
     of_any_group |= {name for each in cluster.engine.families for name in each.settings}
     of_any_group.discard(name_case.SETTING)  # see check_name_case
-    if not cluster.state.like_aurora:  # no group gave it what the migration of its defaults wrote
-        listed = await context.control.of(cluster.spec.name).change_settings({}, ())
-        of_any_group -= former_defaults.among(
-            cluster.spec.engine, {x.name: x.value for x in listed}
-        )
     if cluster.spec.green_of:
         of_any_group -= read_only_settings(cluster.spec).keys()
-    await _change_settings(context, cluster.spec.name, chosen, of_any_group - chosen.keys())
+    gone = of_any_group - chosen.keys()
+    if gone and (former is not None or not cluster.state.like_aurora):
+        # No group gave it what the migration of its defaults wrote.
+        listed = await context.control.of(cluster.spec.name).change_settings({}, ())
+        kept = former_defaults.among(cluster.spec.engine, {x.name: x.value for x in listed})
+        gone = {x for x in gone if x in (former or ()) or no_effect.setting_name(x) not in kept}
+    await _change_settings(context, cluster.spec.name, chosen, gone)
 
 
 async def replace_group(context: RdsContext, cluster: Cluster, changed: Cluster) -> None:
@@ -85,7 +89,7 @@ async def replace_group(context: RdsContext, cluster: Cluster, changed: Cluster)
     group = changed.options.get(CLUSTER_GROUP)
     if group and group != cluster.options.get(CLUSTER_GROUP) and cluster.state.volume_id:
         await check_name_case(context, cluster, group)
-    await apply_group(context, changed)
+    await apply_group(context, changed, _settings(context, cluster))
 
 
 async def check_name_case(context: RdsContext, cluster: Cluster, group: str) -> None:

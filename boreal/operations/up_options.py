@@ -66,7 +66,7 @@ class UpOptions:
     locale: str | None = None
     """The locale of a new cluster's databases."""
     like_aurora: bool | None = None
-    """Whether the fleet's new clusters have Aurora's refusals and defaults."""
+    """Whether the first cluster, and later ones, refuse what Aurora refuses."""
     init_dir: Path | None = None
     """The directory of a new fleet's init scripts. They are only recorded here; the command runs
     them.

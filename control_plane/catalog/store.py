@@ -15,6 +15,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from contextlib import closing
 from copy import deepcopy
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -373,8 +374,14 @@ def _migrate_settings(entry: Entry) -> None:
     """Write the former defaults of a stored cluster as its settings. A crash repeats that."""
     spec = deepcopy(entry.spec)
     of_instances = {name.lower().replace("-", "_") for name in options(spec)[0]}
-    settings = former_defaults.migrated(spec.engine, entry.service.settings, of_instances)
-    entry.service.replace_settings(settings)
+    migrated = partial(former_defaults.migrated, spec.engine, of_instances=of_instances)
+    is_restore = spec.origin.HasField("archive") or spec.origin.source_region
+    if entry.service.state.current.volume or not is_restore:  # else its source's are still to come
+        entry.service.replace_settings(migrated(entry.service.settings))
+    for holder, name in ((spec, "incoming"), (spec.blue_green, "former")):  # during a switchover
+        if holder.HasField(name):
+            exchanged = getattr(holder, name).settings
+            exchanged.update(migrated(exchanged))
     spec.aurora_defaults = True
     spec.generation += bool(spec.generation)  # for the backup's record; 0 has its own meaning
     entry.service.state.save_spec(_encode(spec))

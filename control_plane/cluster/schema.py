@@ -105,9 +105,11 @@ _STEPS: Final = (
         json_remove(json, '$.quotas'), '$.fleet.quotas', json(json_extract(json, '$.quotas'))
     ) WHERE json_type(json, '$.quotas') = 'object';""",
     # Like Aurora is a setting. `Catalog` migrates the settings of a spec without `aurora_defaults`.
-    """UPDATE spec SET json = json_set(json_remove(json, '$.like_aurora'), '$.aurora_defaults',
-        json(iif(json_extract(json, '$.like_aurora'), 'true', 'false')));
-    UPDATE membership SET json = json_remove(json, '$.record.like_aurora');""",
+    # The keys are replaced as text, because they also occur in nested messages.
+    """UPDATE spec SET json = replace(replace(json(json),
+        '"like_aurora":true', '"aurora_defaults":true'), ',"like_aurora":false', '');
+    UPDATE membership SET json = replace(json(json), ',"like_aurora":true', '');
+    UPDATE region SET json = replace(json(json), ',"like_aurora":true', '');""",
 )
 """The SQL migrations, from each schema version to the next. A new store runs them too, so that all
 stores are alike.

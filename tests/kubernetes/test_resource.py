@@ -196,6 +196,12 @@ def test_auto_pause_from_another_front_end_outlasts_a_change_of_the_resource():
     assert entry.pause_after_s == 60
 
 
+def test_a_clone_that_names_version_16_does_not_ask_for_its_sources():
+    clone = {"from": {"cluster": "main"}}
+    assert resource(**clone, engineVersion="16").new_entry().major == 16
+    assert resource(**clone).new_entry().major == 0
+
+
 def test_the_status_shows_the_setting_like_aurora():
     spec = resource(instances=0).new_entry()
     for is_on in (False, True):

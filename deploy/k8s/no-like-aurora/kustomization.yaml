@@ -1,4 +1,4 @@
-# Creates the fleet without Aurora's refusals and defaults. It counts only at the first installation.
+# `main` and new clusters only log what Aurora refuses. The control plane applies that at each start.
 # A BorealCluster has `likeAurora`.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component

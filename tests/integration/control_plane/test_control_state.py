@@ -23,6 +23,7 @@ from boreal.model.former_majors import last_build_of
 from boreal.quorum import Lineage
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.control_pb2 import ClusterIdentity
+from boreal.rpc.generated.region_messages_pb2 import RegionRecord
 from boreal.types import Epoch, InstanceName, Lsn, NodeName, VolumeId
 from control_plane import wire
 from control_plane.catalog.store import Entry
@@ -35,6 +36,7 @@ from control_plane.cluster.branches import (
 )
 from control_plane.cluster.durable_state import InstanceMember
 from control_plane.cluster.events import Event, EventKind
+from control_plane.cluster.membership import Membership
 from control_plane.cluster.state import FAILURES_KEPT, ControlState
 from control_plane.cluster.view import (
     Cause,
@@ -220,13 +222,29 @@ def test_a_store_of_format_6_has_no_replica_volume_and_no_backup(path: Path) -> 
 def test_a_spec_of_format_5_gets_the_engine_postgres(path: Path) -> None:
     write_store(path, 5, """INSERT INTO spec VALUES (1, '{"name": "main", "uid": "1"}')""")
     state = ControlState.open(path)
-    assert json.loads(state.spec()) == {
-        "name": "main",
-        "uid": "1",
-        "engine": "postgres",
-        "aurora_defaults": False,
-    }
+    assert json.loads(state.spec()) == {"name": "main", "uid": "1", "engine": "postgres"}
     state.close()
+
+
+def test_like_aurora_of_format_17_is_migrated_in_nested_messages_too(path: Path) -> None:
+    tags = {"like_aurora": '"like_aurora":true'}
+    inner = {"name": "last", "like_aurora": True}
+    spec = {"name": "main", "tags": tags, "final_snapshot": inner, "like_aurora": True}
+    stored = {
+        "spec": spec,
+        "membership": {"stage": "alone", "change": Membership().change.value, "record": inner},
+        "region": {"empty_clusters": [inner]},
+    }
+    rows = (f"INSERT INTO {table} VALUES (1, '{json.dumps(x)}')" for table, x in stored.items())
+    write_store(path, 17, ";".join(rows))
+    with closing(ControlState.open(path)) as state:
+        migrated = json_format.Parse(state.spec(), ClusterSpec())
+        assert state.current.membership.record.name == "last"
+    assert (migrated.aurora_defaults, migrated.final_snapshot.aurora_defaults) == (True, True)
+    assert migrated.tags == tags
+    with closing(sqlite3.connect(path)) as store:
+        (region,) = store.execute("SELECT json FROM region").fetchone()
+    assert json_format.Parse(region, RegionRecord()).empty_clusters[0].name == "last"
 
 
 def test_a_spec_of_format_16_has_no_build_for_its_former_major(path: Path) -> None:

@@ -74,6 +74,18 @@ async def test_a_stored_cluster_gets_its_former_defaults_below_what_its_user_cho
         assert entries.first.settings == {}
 
 
+async def test_the_settings_that_a_switchover_is_exchanging_are_migrated(tmp_path):
+    exchanged = {"settings": {"work_mem": "7MB"}}
+    first = ClusterSpec(incoming=exchanged, blue_green={"former": exchanged})
+    async with served(tmp_path, first=first):
+        pass
+    store_as_release_1_2(tmp_path, was_like_aurora=False)
+    async with served(tmp_path) as (_, entries, _):
+        spec = entries.get(FIRST).spec
+    assert spec.incoming == spec.blue_green.former
+    assert spec.incoming.settings.items() >= {**OPTED_OUT, "work_mem": "7MB"}.items()
+
+
 async def test_a_stored_cluster_that_was_like_aurora_gets_no_setting(tmp_path):
     async with served(tmp_path):
         pass

@@ -98,6 +98,14 @@ def test_groups_reach_only_clusters_of_their_family(rds):
     assert (shown["ParameterName"], shown["ParameterValue"]) == ("time_zone", "Europe/Berlin")
 
 
+def test_another_group_undoes_the_former_group_but_not_the_migration_of_defaults(rds):
+    rds.create("app", **MYSQL, **group(rds, "lax", "aurora-mysql8.4", **{"gtid-mode": "ON"}))
+    group(rds, "unused", "aurora-mysql8.4", binlog_format="ROW")
+    rds.control.settings["app"] |= {"binlog_format": "ROW"}
+    rds("ModifyDBCluster", **APP, DBClusterParameterGroupName="default.aurora-mysql8.4")
+    assert rds.control.settings["app"] == {"binlog_format": "ROW"}
+
+
 @pytest.mark.parametrize("values", [{"sync_binlog": "0"}, {"work_mem": "1"}, {"wait_timeout": "x"}])
 def test_a_group_refuses_bad_parameters(rds, values):
     with pytest.raises(AwsError, match=next(iter(values))):

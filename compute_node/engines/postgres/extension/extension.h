@@ -50,7 +50,7 @@ typedef struct WrappedBuiltin
 /* The user who issued the current utility command. Set by commands.c, for event triggers. */
 extern Oid command_user;
 
-/* Whether the cluster has Aurora's refusals and defaults. */
+/* The setting boreal.like_aurora: whether Aurora's refusals are errors, or only logged. */
 extern bool like_aurora;
 
 /*
