@@ -1,4 +1,4 @@
-"""What Aurora refuses fails with --like-aurora, and is otherwise accepted and logged once.
+"""What Aurora refuses fails, and with boreal.like_aurora=0 is accepted and logged once.
 
 Method: the examples of the table of differences, on single servers with Boreal's extension. A
 reader is such a server in standby mode.
@@ -10,6 +10,7 @@ import psycopg
 import pytest
 
 from boreal.engines.differences.postgres_refusals import REFUSALS
+from boreal.model import like_aurora
 from compute_node.config import ADMIN, MASTER
 from compute_node.engines.postgres.names import SLOT
 from compute_node.engines.postgres.server import refusals
@@ -21,8 +22,8 @@ each_refusal = pytest.mark.parametrize("refusal", REFUSALS, ids=lambda each: eac
 
 
 @contextmanager
-def _server(chosen, *, like_aurora, is_reader=False):
-    settings = {"wal_level": "logical", **refusals.settings(chosen, like_aurora=like_aurora)}
+def _server(chosen, *, is_reader=False):
+    settings = {"wal_level": "logical", **chosen, **refusals.settings(chosen)}
     with prepared_postgres(settings) as server:
         if is_reader:
             with server.connect() as session:
@@ -33,27 +34,24 @@ def _server(chosen, *, like_aurora, is_reader=False):
         yield server
 
 
-def _pair(chosen, *, like_aurora):
-    with (
-        _server(chosen, like_aurora=like_aurora) as writer,
-        _server(chosen, like_aurora=like_aurora, is_reader=True) as reader,
-    ):
+def _pair(chosen):
+    with _server(chosen) as writer, _server(chosen, is_reader=True) as reader:
         yield {False: writer, True: reader}
 
 
 @pytest.fixture(scope="module")
 def strict():
-    yield from _pair({}, like_aurora=True)
+    yield from _pair({})
 
 
 @pytest.fixture(scope="module")
 def turned_on():
-    yield from _pair(TURNED_ON, like_aurora=True)
+    yield from _pair(TURNED_ON)
 
 
 @pytest.fixture(scope="module")
 def lenient():
-    yield from _pair({}, like_aurora=False)
+    yield from _pair({like_aurora.SETTING: "0"})
 
 
 def _run(server, statements, user=MASTER):
@@ -87,16 +85,16 @@ def _logged(server, rule):
 
 
 @each_refusal
-def test_the_switch_refuses_it_with_auroras_sqlstate(strict, refusal):
+def test_it_is_refused_with_auroras_sqlstate(strict, refusal):
     with pytest.raises(psycopg.Error) as raised:
         _run(strict[refusal.on_reader], refusal.example)
     assert raised.value.sqlstate == refusal.code
     assert str(raised.value).startswith(refusal.message.partition("%s")[0])
-    assert (refusal.unless or "--no-like-aurora") in raised.value.diag.message_hint
+    assert (refusal.unless or "boreal.like_aurora=0") in raised.value.diag.message_hint
 
 
 @each_refusal
-def test_without_the_switch_it_is_accepted_and_logged_once(lenient, refusal):
+def test_with_the_opt_out_it_is_accepted_and_logged_once(lenient, refusal):
     server = lenient[refusal.on_reader]
     for _ in range(2):
         _run(server, _accepted_example(refusal))
@@ -158,7 +156,7 @@ def test_a_change_stream_can_connect_to_the_writer_only(turned_on, lenient):
         turned_on[True].connect(user=MASTER, replication="database")
 
 
-def test_the_switch_hides_the_agents_replication_and_shows_a_users(turned_on):
+def test_the_agents_replication_is_hidden_and_a_users_is_shown(turned_on):
     server = turned_on[False]
     senders = "select count(*) from pg_stat_replication"
     slots = "select slot_name from pg_replication_slots order by 1"
@@ -178,7 +176,7 @@ def test_the_switch_hides_the_agents_replication_and_shows_a_users(turned_on):
 
 
 @pytest.mark.parametrize("view", ["pg_available_extensions", "pg_available_extension_versions"])
-def test_the_switch_lists_only_auroras_extensions(strict, lenient, view):
+def test_only_the_opt_out_lists_extensions_that_aurora_lacks(strict, lenient, view):
     query = f"select distinct name from {view} where name in ('file_fdw', 'hstore') order by 1"
     assert _run(strict[False], query) == [("hstore",)]
     assert _run(lenient[False], query) == [("file_fdw",), ("hstore",)]

@@ -57,7 +57,7 @@ RIGHTS = """
         (select array_agg(parname order by parname) from pg_parameter_acl),
         (select array_agg(oid::regprocedure::text order by oid) from pg_proc
             where has_function_privilege('rds_superuser', oid, 'execute') and oid < 12000),
-        (select rolreplication from pg_roles where rolname = 'boreal'),
+        (select rolreplication from pg_authid where rolname = 'boreal'),
         (select datallowconn from pg_database where datname = 'template0'),
         (select rolcanlogin from pg_roles where rolname = 'rds_iam'),
         aurora_db_instance_identifier() is not null

@@ -71,6 +71,7 @@ async def blocked(made, name):
 async def test_commits_wait_for_a_secondary_and_nothing_else_does():
     async with cluster() as made:
         made.control.global_view = global_view(enforce_rpo=True)
+        made.control.settings["max_prepared_transactions"] = "10"
         first = await made.begin("db-1")
         await commits_wait_and_can_be_cancelled(made, first)
         await a_new_writer_serves_reads_and_waits_too(made, first)
@@ -84,7 +85,8 @@ async def commits_wait_and_can_be_cancelled(made, writer):
         xmin = int(await value(client, "select pg_current_xact_id()::text"))
         async with secondary_follows(writer, xmin):
             await becomes(client, f"show {RPO_SETTING}", "1")
-            await becomes(client, "select xmin::text from pg_replication_slots", str(xmin))
+            async with await writer.connect_as_admin() as admin:  # users do not see the slot
+                await becomes(admin, "select xmin::text from pg_replication_slots", str(xmin))
             await client.execute("begin; insert into t values (1); prepare transaction 'p'")
         await client.execute("select pg_logical_emit_message(false, 'missing', 'there')")
         await blocked(made, "db-1")

@@ -48,15 +48,17 @@ def one(session: Session, query: str) -> Any:
     return row[0]
 
 
-def attribute(session: Session, role: str, name: str = "rolreplication") -> bool:
-    return bool(one(session, f"select {name} from pg_roles where rolname = '{role}'"))
+def replicates(postgres: PreparedPostgres, role: str) -> bool:
+    """Whether the role has the attribute REPLICATION, which pg_roles hides."""
+    with postgres.connect() as admin:
+        return bool(one(admin, f"select rolreplication from pg_authid where rolname = '{role}'"))
 
 
 # --- roles ----------------------------------------------------------------------------------------
 
 
 def test_the_master_is_no_superuser_and_holds_the_roles(master: Session) -> None:
-    assert not attribute(master, MASTER, "rolsuper")
+    assert not one(master, "select rolsuper from pg_roles where rolname = user")
     for role in ("rds_superuser", "rds_replication", "pg_monitor", "pg_signal_backend"):
         assert one(master, f"select pg_has_role('{role}', 'usage')"), role
 
@@ -257,11 +259,11 @@ def test_members_of_rds_replication_use_logical_slots(
             session.execute(make.encode())
 
 
-def test_a_role_made_as_a_member_replicates(master: Session) -> None:
+def test_a_role_made_as_a_member_replicates(postgres: PreparedPostgres, master: Session) -> None:
     master.execute("create role born_member in role rds_replication")
-    assert attribute(master, "born_member")
+    assert replicates(postgres, "born_member")
     master.execute("revoke rds_superuser from born_member")  # which it is not
-    assert attribute(master, "born_member")
+    assert replicates(postgres, "born_member")
     master.execute("drop role born_member")
 
 
@@ -270,7 +272,7 @@ def team(postgres: PreparedPostgres, master: Session) -> Iterator[None]:
     """`ann` is in `team`, which is in `department`, which is in rds_replication."""
     master.execute("create role ann; create role team role ann; create role department role team")
     master.execute("grant rds_replication to department")
-    assert attribute(master, "ann")
+    assert replicates(postgres, "ann")
     yield
     with postgres.connect() as session:
         session.execute("drop role if exists ann, team, department, lead, late")
@@ -299,10 +301,12 @@ def team(postgres: PreparedPostgres, master: Session) -> Iterator[None]:
         ),
     ],
 )
-def test_replication_ends_with_the_membership(master: Session, statement: str) -> None:
+def test_replication_ends_with_the_membership(
+    postgres: PreparedPostgres, master: Session, statement: str
+) -> None:
     master.execute(statement.encode())
-    assert not attribute(master, "ann")
-    assert attribute(master, MASTER)
+    assert not replicates(postgres, "ann")
+    assert replicates(postgres, MASTER)
 
 
 @pytest.mark.usefixtures("team")
@@ -317,9 +321,11 @@ def test_replication_ends_with_the_membership(master: Session, statement: str) -
         "revoke team from ann; alter role ann replication; drop role team",
     ],
 )
-def test_replication_stays_while_there_is_a_reason(master: Session, statement: str) -> None:
+def test_replication_stays_while_there_is_a_reason(
+    postgres: PreparedPostgres, master: Session, statement: str
+) -> None:
     master.execute(statement.encode())
-    assert attribute(master, "ann")
+    assert replicates(postgres, "ann")
 
 
 @pytest.mark.usefixtures("team")
@@ -341,7 +347,7 @@ def test_replication_ends_despite_a_concurrent_change(
                 otherwise=lambda: AssertionError("the second transaction does not wait"),
             )
         revoked.result()
-    assert not attribute(master, role)
+    assert not replicates(postgres, role)
 
 
 def test_the_master_makes_slots_and_subscriptions(

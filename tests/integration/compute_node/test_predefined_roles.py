@@ -1,6 +1,6 @@
 """Aurora's predefined roles have their effect, and give no way to secrets or to a superuser.
 
-Uses bootstrapped PostgreSQL servers with the extension: one by default, one with --like-aurora.
+Uses bootstrapped PostgreSQL servers with the extension: one with Aurora's refusals, one without.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def postgres(major: Major) -> Iterator[PreparedPostgres]:
 @pytest.fixture(scope="module")
 def like_aurora(major: Major) -> Iterator[PreparedPostgres]:
     chosen = {"rds.logical_replication": "1"}
-    settings = {"wal_level": "logical", **refusals.settings(chosen, like_aurora=True)}
+    settings = {"wal_level": "logical", **refusals.settings(chosen)}
     with prepared_postgres(settings, major) as server:
         yield server
 
@@ -308,7 +308,7 @@ def test_predefined_roles_are_protected(master: Session, statement: str):
 
 
 @pytest.mark.parametrize("role", REPLACEABLE)
-def test_scripts_create_and_drop_roles_of_those_names(master: Session, role: str):
+def test_without_refusals_scripts_create_and_drop_roles_of_those_names(master: Session, role: str):
     its_oid = f"select '{role}'::regrole::oid"
     predefined = one(master, its_oid)
     run(master, f"drop role if exists {role}; create role {role} login; grant {role} to {MASTER}")
@@ -329,12 +329,9 @@ def test_like_aurora_the_names_are_taken(like_aurora: PreparedPostgres, role: st
         refuses(session, f"drop role {role}", "neither dropped nor renamed")
 
 
-def test_like_aurora_members_replicate_without_showing_the_attribute(
-    like_aurora: PreparedPostgres, master: Session
-):
+def test_members_replicate_without_showing_the_attribute(like_aurora: PreparedPostgres):
     shown = """select rolreplication or (select userepl from pg_user where usename = user)
         from pg_roles where rolname = user"""
-    assert one(master, shown)
     with like_aurora.connect(user=MASTER) as session:
         assert not one(session, shown)
         run(session, "select pg_create_logical_replication_slot('mine', 'pgoutput', true)")

@@ -348,14 +348,14 @@ def test_users_leave_us_replication_connections(postgres: PreparedPostgres) -> N
 async def test_a_users_slot_is_replaced_by_that_of_storage(postgres: PreparedPostgres) -> None:
     await_backends(postgres, 0)
     kind = "select slot_type from pg_replication_slots where slot_name = %s"
-    with postgres.connect(user=MASTER) as session:
+    with postgres.connect(user=MASTER) as session, postgres.connect() as admin:
         session.execute("select pg_create_logical_replication_slot(%s, 'pgoutput')", [SLOT])
         stream = await WalStream.connect(
             socket_dir=postgres.socket_directory, port=5432, user=ADMIN
         )
         await stream.ensure_slot(SLOT)
-        assert session.execute(kind, [SLOT]).fetchall() == [("physical",)]
         await stream.close()
+        assert admin.execute(kind, [SLOT]).fetchall() == [("physical",)]
         session.execute("select pg_drop_replication_slot(%s)", [SLOT])
 
 

@@ -20,7 +20,6 @@ _CHOSEN = {
     "rds.log_retention_period": "1440",
     "rds.adaptive_autovacuum": "0",
     "boreal.apg_ccm_enabled": "1",
-    "rds.allowed_extensions": "citext, earthdistance",
 }
 _SHOWN = """select current_setting('rds.log_retention_period'),
     current_setting('rds.adaptive_autovacuum'), current_setting('apg_ccm_enabled')"""
@@ -39,29 +38,30 @@ def test_the_parameters_of_a_group_are_settings(postgres: PreparedPostgres) -> N
         assert master.execute(_SHOWN).fetchone() == ("1440", "off", "on")
 
 
-def test_only_aurora_refuses_to_set_them_in_a_session(postgres: PreparedPostgres) -> None:
-    statement = "set rds.log_retention_period = '3 days'"
+def test_a_session_sets_only_those_that_it_can_set_on_aurora(postgres: PreparedPostgres) -> None:
     with postgres.connect(user=MASTER) as master:
-        master.execute(statement)
-    with (
-        prepared_postgres({"boreal.like_aurora": "on"}) as aurora,
-        aurora.connect(user=MASTER) as master,
-    ):
         master.execute("set apg_plan_mgmt.use_plan_baselines = on")
         with pytest.raises(psycopg.errors.CantChangeRuntimeParam):
-            master.execute(statement)
+            master.execute("set rds.log_retention_period = '3 days'")
 
 
 def test_only_the_allowed_extensions_can_be_created(postgres: PreparedPostgres) -> None:
-    with postgres.connect(user=MASTER, options="-c rds.allowed_extensions=*") as master:
-        master.execute("set rds.allowed_extensions = '*'")
+    def allow(names: str) -> None:
+        with postgres.connect() as admin:
+            admin.execute(f"alter system set rds.allowed_extensions = '{names}'".encode())
+            admin.execute("select pg_reload_conf()")
+        shown = "show rds.allowed_extensions"
+        until(lambda: master.execute(shown).fetchone() == (names,), "the reload")
+
+    with pytest.raises(psycopg.OperationalError, match="cannot be changed now"):
+        postgres.connect(user=MASTER, options="-c rds.allowed_extensions=*")
+    with postgres.connect(user=MASTER) as master:
+        allow("citext, earthdistance")
+        with pytest.raises(psycopg.errors.CantChangeRuntimeParam):
+            master.execute("set rds.allowed_extensions = '*'")
         master.execute("create extension citext")
         for name, refused in (("hstore", "hstore"), ("earthdistance cascade", "cube")):
             with pytest.raises(psycopg.errors.InsufficientPrivilege, match=f'"{refused}"'):
                 master.execute(f"create extension {name}".encode())
-        with postgres.connect() as admin:
-            admin.execute("alter system set rds.allowed_extensions = 'hstore'")
-            admin.execute("select pg_reload_conf()")
-        shown = "show rds.allowed_extensions"
-        until(lambda: master.execute(shown).fetchone() == ("hstore",), "the reload")
+        allow("hstore")
         master.execute("create extension hstore; drop extension citext")

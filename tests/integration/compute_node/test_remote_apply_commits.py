@@ -34,6 +34,7 @@ class ScriptedReader:
 
 async def test_pieces_are_awaited_during_each_kind_of_remote_apply_commit():
     async with cluster() as made:
+        made.control.settings["max_prepared_transactions"] = "10"
         writer, reader = await made.begin("db-1"), ScriptedReader()
         async with (
             open_channel(f"127.0.0.1:{writer.port}") as channel,

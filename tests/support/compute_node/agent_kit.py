@@ -24,6 +24,7 @@ from grpc import aio
 from boreal.rpc.edge import make_server, volume_ref
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.types import VolumeId
+from compute_node.config import ADMIN
 from tests.support.ports import free_ports
 from tests.support.storage_node.node_process import NodeProcess
 from tests.support.waiting import TIMEOUT_S, until_async
@@ -198,6 +199,16 @@ class AgentProcess:
             autocommit=True,
             connect_timeout=TIMEOUT_S,
             **options,
+        )
+
+    def connect_as_admin(self) -> Any:
+        """The agent's own superuser's connection, on the Unix socket; await it."""
+        return psycopg.AsyncConnection.connect(
+            host=str(self.data_dir / "run"),
+            port=self.postgres_port,
+            user=ADMIN,
+            dbname="postgres",
+            autocommit=True,
         )
 
     def send(self, number: signal.Signals) -> None:
