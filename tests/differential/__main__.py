@@ -61,7 +61,7 @@ def _shorten(player, seed, error):
 @click.option("--count", type=click.IntRange(0), help="Random steps; 20 unless STEPS are given.")
 @click.option("--megabytes", type=click.IntRange(1), default=10, help="Size of the largest table.")
 @click.option("--tables", type=click.IntRange(1), default=35, help="Tables in the largest schema.")
-@click.option("--like-aurora", is_flag=True, help="Create the clusters with that switch.")
+@click.option("--version-3", is_flag=True, help="MySQL: run Aurora's version 3 instead of 8.4.")
 @click.option("--lower-case", is_flag=True, help="MySQL: set lower_case_table_names to 1.")
 @click.option("--resume", is_flag=True, help="Go on from the coverage of earlier runs.")
 @click.option("--shorten", is_flag=True, help="After a failure, look for fewer steps that fail.")
@@ -74,9 +74,11 @@ def main(*, seeds, engine, against, count, steps, **options):
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.default_int_handler)
     size = Size(options["megabytes"], options["tables"])
-    if options["lower_case"] and (engine != MYSQL or options["like_aurora"]):
-        raise click.UsageError("--lower-case needs --engine=mysql, without --like-aurora")
-    player = Player(engine, size, against, options["like_aurora"], options["lower_case"])
+    if (options["version_3"] or options["lower_case"]) and engine != MYSQL:
+        raise click.UsageError("--version-3 and --lower-case need --engine=mysql")
+    if options["version_3"] and options["lower_case"]:
+        raise click.UsageError("choose either --version-3 or --lower-case")
+    player = Player(engine, size, against, options["version_3"], options["lower_case"])
     try:
         numbers, given = list(seeds_of(seeds)), _parse_steps(steps, player.operations)
     except ValueError as error:

@@ -2,30 +2,26 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from dataclasses import dataclass
 from urllib.parse import unquote, urlsplit
 
-from boreal.engines import MYSQL
+from boreal.engines import MYSQL, POSTGRES
 from tests.differential.fleets import CommandFailed, Fleet, eventually
 from tests.differential.sessions import Server
 from tests.e2e import rds as calls
 
 VERSION_3 = "8.0.mysql_aurora.3.08.2"
 _FAILED = {"failed", "incompatible-restore", "migration-failed"}
-_LOGICAL_REPLICATION = (
-    *("rds.logical_replication=1", "aurora.enhanced_logical_replication=1"),
-    *("aurora.logical_replication_backup=0", "aurora.logical_replication_globaldb=0"),
-)
-_BINLOG = {
-    "binlog_format": "ROW",
-    "binlog_row_metadata": "FULL",
-    "log_bin_trust_function_creators": "1",
-    "aurora_enhanced_binlog": "1",
-    "binlog_backup": "0",
-    "binlog_replication_globaldb": "0",
+_LOGICAL_REPLICATION = {
+    POSTGRES: (
+        *("rds.logical_replication=1", "aurora.enhanced_logical_replication=1"),
+        *("aurora.logical_replication_backup=0", "aurora.logical_replication_globaldb=0"),
+    ),
+    MYSQL: (
+        *("binlog_format=ROW", "binlog_row_metadata=FULL", "log_bin_trust_function_creators=1"),
+        *("aurora_enhanced_binlog=1", "binlog_backup=0", "binlog_replication_globaldb=0"),
+    ),
 }
-_BINLOG_GROUP = {"DBClusterParameterGroupName": "binlog"}
 
 
 @dataclass(frozen=True)
@@ -99,30 +95,22 @@ class Cluster:
         if failed := eventually(final_statuses, f"{self.name} to be available") & _FAILED:
             raise CommandFailed(f"{self.name} is {failed}")
 
+    def enable_data_api(self):
+        """A cluster that the AWS API has created lacks it, as on AWS."""
+        if not self.described()["HttpEndpointEnabled"]:
+            self.fleet.rds.enable_http_endpoint(ResourceArn=self.arn)
+            self.await_available()
+
     def enable_logical_replication(self):
         """Set the parameters that Aurora needs for an integration, and so for all replication."""
-        if self.engine == MYSQL:  # some of these parameters exist only in a group
-            self._create_binlog_group()
-            self.await_available()
-            self.aws("modify_db_cluster", **_BINLOG_GROUP, ApplyImmediately=True)
-        else:
-            self.boreal("settings", *_LOGICAL_REPLICATION)
+        self.reboot_with(*_LOGICAL_REPLICATION[self.engine])
+
+    def reboot_with(self, *settings):
+        self.boreal("settings", *settings)
         for instance in (*self.members(writer=False), *self.members(writer=True)):
             self.await_available()
             self.fleet.rds.reboot_db_instance(DBInstanceIdentifier=instance)
         self.await_available()
-
-    def _create_binlog_group(self):
-        rds = self.fleet.rds
-        with suppress(rds.exceptions.DBParameterGroupAlreadyExistsFault):
-            rds.create_db_cluster_parameter_group(
-                **_BINLOG_GROUP, DBParameterGroupFamily="aurora-mysql8.0", Description="binlog"
-            )
-        parameters = [
-            {"ParameterName": name, "ParameterValue": value, "ApplyMethod": "pending-reboot"}
-            for name, value in _BINLOG.items()
-        ]
-        rds.modify_db_cluster_parameter_group(**_BINLOG_GROUP, Parameters=parameters)
 
     def deployment(self):
         """Its blue/green deployment, if it has one. A run has at most one."""

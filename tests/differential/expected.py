@@ -26,6 +26,12 @@ class Refusal:
 
 REFUSALS = (
     Refusal(
+        "blue-green logical-import zero-etl",
+        r"[._]logical_replication|binlog_format|log_bin is OFF|enhanced_binlog",
+        "Aurora needs parameters for logical replication",
+        Remedy.ENABLE_LOGICAL_REPLICATION,
+    ),
+    Refusal(
         "blue-green major-upgrade",
         r"integration",
         "the integration's position is in the former volume",
@@ -74,17 +80,11 @@ REFUSALS = (
         Remedy.START_OVER,
     ),
 )
-LIKE_AURORA = Refusal(
-    "blue-green logical-import zero-etl",
-    r"(rds|aurora)\.(enhanced_)?logical_replication|binlog_format|log_bin is OFF|enhanced_binlog",
-    "Aurora needs parameters for logical replication",
-    Remedy.ENABLE_LOGICAL_REPLICATION,
-)
 
 
-def find_refusal(operation, message, *, migrated, like_aurora=False):
+def find_refusal(operation, message, *, migrated):
     """The expected refusal with this message. `migrated`: the schema or accounts have changed."""
-    for refusal in (LIKE_AURORA, *REFUSALS) if like_aurora else REFUSALS:
+    for refusal in REFUSALS:
         matches = operation in refusal.operations.split() and re.search(refusal.pattern, message)
         if matches and (migrated or refusal.remedy is not Remedy.START_OVER):
             return refusal

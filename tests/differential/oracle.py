@@ -34,6 +34,7 @@ _POSTGRES_SETTINGS = {
     "wal_keep_size": "0",
 }
 _MYSQL_SETTINGS = {
+    "sql_mode": "",  # Aurora's default
     "partial_revokes": "ON",
     "mysql_native_password": "ON",  # else some unknown users get another error than "Access denied"
     "log_bin_trust_function_creators": "ON",
@@ -43,7 +44,6 @@ _MYSQL_SETTINGS = {
 }
 _VERSION_3_SETTINGS = {
     "authentication_policy": "*:mysql_native_password",
-    "sql_mode": "",
     "restrict_fk_on_non_standard_key": "OFF",
 }
 _HBA = "local all all trust\nhost all,replication all 127.0.0.1/32 scram-sha-256\n"
@@ -69,11 +69,11 @@ class Oracle(Server):
 
 
 @contextmanager
-def running_oracle(engine, *, like_aurora=False, lower_case=False):
+def running_oracle(engine, *, version_3=False, lower_case=False):
     """A stock server whose application administrator has a master user's rights."""
     if engine == MYSQL:
         settings = {**_MYSQL_SETTINGS, "lower_case_table_names": str(int(lower_case))}
-        settings |= _VERSION_3_SETTINGS if like_aurora else {}
+        settings |= _VERSION_3_SETTINGS if version_3 else {}
         with stock_mysql(settings, environment={"TZ": "UTC"}) as server:
             server.run(_CREATE_ADMIN[engine], _MYSQL_GRANT)
             server.run(f"create user {_SUPERUSER[engine]} identified by '{PASSWORD}'")
@@ -81,12 +81,9 @@ def running_oracle(engine, *, like_aurora=False, lower_case=False):
             yield Oracle(engine, HOST, server.port)
         return
     (port,) = free_ports(1)
-    aurora = {"max_prepared_transactions": "0"} if like_aurora else {}
-    settings = {**_POSTGRES_SETTINGS, **aurora, "port": str(port)}
+    settings = {**_POSTGRES_SETTINGS, "port": str(port)}
     with stock_postgres(settings, postgres=DEFAULT.bundled) as server:
         server.run(_CREATE_ADMIN[engine], f"alter role postgres password '{PASSWORD}'")
-        if not like_aurora:
-            server.run(f"alter role {ADMIN} replication")  # as every member of rds_superuser
         (server.data / "pg_hba.conf").write_text(_HBA)
         server.stop()
         server.start()

@@ -31,6 +31,7 @@ _REPETITIONS = 3
 _REMEDIES = 4
 """Statements may undo one between an operation's two calls, and again after it starts over."""
 _PROXY_LOGIN_S = 30
+_TWO_PHASE_COMMIT = "max_prepared_transactions=10"
 
 
 class _StartOver(Exception):
@@ -43,9 +44,9 @@ class Run(ExitStack):
     Within a step `cluster` is None while the application is on another server, which is `writer`.
     """
 
-    def __init__(self, engine, size, log, *, like_aurora=False, lower_case=False):
+    def __init__(self, engine, size, log, *, version_3=False, lower_case=False):
         super().__init__()
-        self.like_aurora, self.lower_case = like_aurora, lower_case
+        self.version_3, self.lower_case = version_3, lower_case
         self.engine, self.size, self.log = engine, size, log
         self.chance = random.Random()
         self.step = self.oracle = self.workload = self.fleet = self.cluster = self.writer = None
@@ -63,9 +64,7 @@ class Run(ExitStack):
         self.step = Step("begin", seed)
         self.chance.seed(seed)
         self.oracle = self.enter_context(
-            oracle.running_oracle(
-                self.engine, like_aurora=self.like_aurora, lower_case=self.lower_case
-            )
+            oracle.running_oracle(self.engine, version_3=self.version_3, lower_case=self.lower_case)
         )
         self.workload = Workload(
             self.oracle, self.size, self.chance, self.log, mixes_case=self.lower_case
@@ -77,7 +76,9 @@ class Run(ExitStack):
         cluster = self.new_cluster()
         options = (f"--engine={self.engine}", "--pause-after=never", *self.maybe("--encrypt"))
         options += ("--setting=lower_case_table_names=1",) * self.lower_case
-        self.fleet.boreal("create", cluster.name, *options, *self.mode)
+        if self.engine == POSTGRES:
+            options += (f"--setting={_TWO_PHASE_COMMIT}",)
+        self.fleet.boreal("create", cluster.name, *options, *self.version_options)
         self.continue_on(cluster)
         oracle.create_admin(self.writer, *cluster.master_login())
         oracle.install(self.oracle, self.writer, self.size)
@@ -115,10 +116,9 @@ class Run(ExitStack):
     # --- for operations --------------------------------------------------------------------------
 
     @property
-    def mode(self):
-        """The options that give a new cluster the run's mode."""
-        version = [f"--engine-version={VERSION_3}"] if self.engine == MYSQL else []
-        return ["--like-aurora", *version] if self.like_aurora else ["--no-like-aurora"]
+    def version_options(self):
+        """The options that give a new cluster the run's version of Aurora MySQL."""
+        return [f"--engine-version={VERSION_3}"] * self.version_3
 
     def new_name(self):
         return f"app{next(self._names)}"
@@ -248,12 +248,7 @@ class Run(ExitStack):
                     return action(), None
             except FAILURES as error:
                 self.log(str(error))
-                if refusal := find_refusal(
-                    step.operation,
-                    str(error),
-                    migrated=self.may_migrate,
-                    like_aurora=self.like_aurora,
-                ):
+                if refusal := find_refusal(step.operation, str(error), migrated=self.may_migrate):
                     return None, refusal
                 if not repetitions:
                     raise
@@ -279,7 +274,9 @@ class Run(ExitStack):
 
     def compare(self):
         self.log("comparing")
+        self._allow_two_phase_commit()
         self._await_instances()
+        self.cluster.enable_data_api()
         reconnecting(self.accept_differences)
         revision = self._next_revision()
         expected = comparison.read_contents(self.oracle)
@@ -288,10 +285,10 @@ class Run(ExitStack):
         self._check_proxy()
         if self.engine == POSTGRES:
             listed = self.writer.rows("select datname from pg_database where datname = 'rdsadmin'")
-            assert bool(listed) == self.like_aurora, "the cluster's mode has changed"
+            assert listed, "the database rdsadmin is missing"
         else:
             ((version,),) = self.writer.rows("select version()")
-            assert version.startswith("8.0.") == self.like_aurora, "the cluster's mode has changed"
+            assert version.startswith("8.0.") == self.version_3, "Aurora's version has changed"
         if integration := self.cluster.integration():
             name = integration["IntegrationName"]
             compare_warehouse(self.fleet.account, name, self.oracle, revision)
@@ -299,6 +296,12 @@ class Run(ExitStack):
             self._assert_no_replication()
         comparison.assert_owners_keep_rights(self.oracle, self.writer)
         self._assert_no_crashes()
+
+    def _allow_two_phase_commit(self):
+        """The result of a migration has Aurora's defaults, whatever its source had."""
+        read = partial(self.writer.rows, "show max_prepared_transactions")
+        if self.engine == POSTGRES and reconnecting(read)[0][0] == "0":
+            self.cluster.reboot_with(_TWO_PHASE_COMMIT)
 
     def _await_instances(self):
         """A writer and a reader."""

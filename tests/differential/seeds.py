@@ -26,7 +26,7 @@ class Player:
     engine: str
     size: Size
     against: str = "local"
-    like_aurora: bool = False
+    version_3: bool = False
     lower_case: bool = False
     coverage: Coverage = field(default_factory=Coverage)
     taken: list = field(default_factory=list)
@@ -36,7 +36,7 @@ class Player:
 
     @property
     def operations(self):
-        return operations_for(self.engine, self.against, like_aurora=self.like_aurora)
+        return operations_for(self.engine, self.against, version_3=self.version_3)
 
     @property
     def _name(self):
@@ -44,7 +44,7 @@ class Player:
 
     @property
     def _modes(self):
-        return ["like-aurora"] * self.like_aurora + ["lower-case"] * self.lower_case
+        return ["version-3"] * self.version_3 + ["lower-case"] * self.lower_case
 
     @property
     def _record(self):
@@ -66,9 +66,7 @@ class Player:
         def log(line):
             print(f"{datetime.now().astimezone():%T.%f} {line}", file=file, flush=True)
 
-        run = Run(
-            self.engine, self.size, log, like_aurora=self.like_aurora, lower_case=self.lower_case
-        )
+        run = Run(self.engine, self.size, log, version_3=self.version_3, lower_case=self.lower_case)
         with (directory / "run.log").open("w") as file, run:
             try:
                 run.begin(self.against, seed)

@@ -59,11 +59,11 @@ _OPERATIONS = (
 )
 
 
-def operations_for(engine, against, *, like_aurora=False):
+def operations_for(engine, against, *, version_3=False):
     return {
         each.name: each
         for each in _OPERATIONS
         if (engine == POSTGRES or not each.only_postgres)
         and (against == "local" or not each.only_local)
-        and not (like_aurora and each.foreign_source)
+        and not (version_3 and each.foreign_source)
     }

@@ -3,6 +3,7 @@
 from contextlib import contextmanager
 
 from boreal.engines import MYSQL, POSTGRES
+from boreal.engines.majors import DEFAULT
 from tests.differential import oracle
 from tests.differential.cluster import instance_server
 from tests.differential.fleets import eventually
@@ -32,7 +33,8 @@ def import_stock(run):
 
 def _import(run, method, url, *options):
     fleet, target = run.fleet, run.new_cluster()
-    options += (f"--from={url}", "--pause-after=never", "--yes", *run.maybe("--encrypt"), *run.mode)
+    options += (f"--from={url}", "--pause-after=never", "--yes", *run.maybe("--encrypt"))
+    options += tuple(run.version_options)
     if run.engine == POSTGRES:
         options += (f"--method={method}",)
 
@@ -106,7 +108,7 @@ def migrate_from_rds(run):
         MasterUsername="master",
         MasterUserPassword=PASSWORD,
         **{"EngineVersion": "8.4.7"} if run.engine == MYSQL else {},
-        **_lower_case_group(run) if run.lower_case else {},
+        **_parameter_group(run),
     )["DBInstance"]["DBInstanceArn"]
     run.writer = instance_server(run.fleet, run.engine, name)
     oracle.create_admin(run.writer, "master", PASSWORD)
@@ -118,13 +120,18 @@ def migrate_from_rds(run):
         _restore_snapshot(run, name)
 
 
-def _lower_case_group(run):
+def _parameter_group(run):
+    """The option that gives an RDS instance the parameters that the application needs, if any."""
+    if run.engine == POSTGRES:
+        family, name, value = f"postgres{DEFAULT.number}", "max_prepared_transactions", "10"
+    elif run.lower_case:
+        family, name, value = "mysql8.4", "lower_case_table_names", "1"
+    else:
+        return {}
     rds, named = run.fleet.rds, {"DBParameterGroupName": run.new_name()}
-    rds.create_db_parameter_group(**named, DBParameterGroupFamily="mysql8.4", Description="names")
-    parameter = {"ParameterName": "lower_case_table_names", "ParameterValue": "1"}
-    rds.modify_db_parameter_group(
-        **named, Parameters=[parameter | {"ApplyMethod": "pending-reboot"}]
-    )
+    rds.create_db_parameter_group(**named, DBParameterGroupFamily=family, Description=name)
+    parameter = {"ParameterName": name, "ParameterValue": value, "ApplyMethod": "pending-reboot"}
+    rds.modify_db_parameter_group(**named, Parameters=[parameter])
     return named
 
 
