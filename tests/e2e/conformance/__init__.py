@@ -1,1 +1,1 @@
-"""What SQL gets from Aurora and from Boreal, with and without `--like-aurora`, on one fleet."""
+"""What SQL gets from Aurora and from Boreal, by default and with the opt-out, on one fleet."""

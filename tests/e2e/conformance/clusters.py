@@ -95,17 +95,13 @@ class Clusters:
         self.account = Account(fleet.boreal("aws-env"))
         self.rds = self.account.client("rds")
 
-    def set_mode(self, *, like_aurora):
-        """Choose the AWS API's mode, which the clusters that it creates from now on keep."""
-        self._fleet.boreal("aws-env", "--like-aurora" if like_aurora else "--no-like-aurora")
-
-    def postgres(self, name, *, major, like_aurora, readers=0, **more):
+    def postgres(self, name, *, major, like_aurora=True, readers=0, **more):
         """The cluster of that name, created at the first call. `more` goes to CreateDBCluster."""
         engine = {"Engine": "aurora-postgresql", "EngineVersion": str(major)}
         parameters = engine | {"MasterUsername": MASTER} | more
         return self._cluster(PostgresCluster, name, like_aurora, readers, parameters)
 
-    def mysql(self, name, *, like_aurora, version=VERSION_3, readers=0, **more):
+    def mysql(self, name, *, like_aurora=True, version=VERSION_3, readers=0, **more):
         """As `postgres`, for Aurora MySQL. `version` is the EngineVersion."""
         engine = {"Engine": "aurora-mysql", "EngineVersion": version}
         parameters = engine | {"MasterUsername": MYSQL_MASTER} | more
@@ -121,7 +117,7 @@ class Clusters:
         return self._created[name]
 
     def _create(self, name, like_aurora, readers, parameters):
-        self.set_mode(like_aurora=like_aurora)
+        self._fleet.boreal("aws-env", "--like-aurora" if like_aurora else "--no-like-aurora")
         self.rds.create_db_cluster(
             DBClusterIdentifier=name,
             MasterUserPassword=PASSWORD,

@@ -22,7 +22,6 @@ def fleet():
 
 @pytest.fixture(scope="package")
 def clusters(fleet):
-    """The AWS API is in the mode of the newest cluster, until a test calls `set_mode`."""
     return Clusters(fleet)
 
 
@@ -35,29 +34,29 @@ def major(request):
 
 @pytest.fixture(scope="package")
 def aurora(clusters, major):
-    """A PostgreSQL cluster with `--like-aurora`: a writer and a reader."""
-    return clusters.postgres(f"aurora{major}", major=major, like_aurora=True, readers=1)
+    """A PostgreSQL cluster with the defaults: a writer and a reader."""
+    return clusters.postgres(f"aurora{major}", major=major, readers=1)
 
 
 @pytest.fixture(scope="package")
 def plain(clusters, major):
-    """A PostgreSQL cluster without `--like-aurora`: only a writer."""
+    """A PostgreSQL cluster with boreal.like_aurora=0: only a writer."""
     return clusters.postgres(f"plain{major}", major=major, like_aurora=False)
 
 
 @pytest.fixture(scope="package")
 def mysql_aurora(clusters):
-    """An Aurora MySQL 3.08.2 cluster with `--like-aurora`: a writer and a reader."""
-    return clusters.mysql("mysql-aurora", like_aurora=True, readers=1)
+    """An Aurora MySQL 3.08.2 cluster with the defaults: a writer and a reader."""
+    return clusters.mysql("mysql-aurora", readers=1)
 
 
 @pytest.fixture(scope="package")
 def mysql_plain(clusters):
-    """An Aurora MySQL 3.08.2 cluster without `--like-aurora`: only a writer."""
+    """An Aurora MySQL 3.08.2 cluster with boreal.like_aurora=0: only a writer."""
     return clusters.mysql("mysql-plain", like_aurora=False)
 
 
 @pytest.fixture(scope="package")
 def mysql_aurora_84(clusters):
-    """An Aurora MySQL 8.4 cluster with `--like-aurora`: only a writer. For `long` tests."""
-    return clusters.mysql("mysql-aurora84", like_aurora=True, version=VERSION_84)
+    """An Aurora MySQL 8.4 cluster with the defaults: only a writer. For `long` tests."""
+    return clusters.mysql("mysql-aurora84", version=VERSION_84)

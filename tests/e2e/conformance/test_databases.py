@@ -1,4 +1,4 @@
-"""With `--like-aurora` the system databases are Aurora's: `rdsadmin` is listed and closed."""
+"""The system databases are Aurora's: `rdsadmin` is listed and closed."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def test_a_login_to_rdsadmin_is_rejected(aurora, reader):
         aurora.connect(dbname="rdsadmin", reader=reader)
 
 
-def test_without_the_switch_rdsadmin_is_a_name_like_any_other(plain):
+def test_with_the_opt_out_rdsadmin_is_a_name_like_any_other(plain):
     plain.query("create database rdsadmin")
     plain.connect(dbname="rdsadmin").close()
     plain.query("drop database rdsadmin")

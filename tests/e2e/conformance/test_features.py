@@ -1,4 +1,4 @@
-"""Boreal's own features work with `--like-aurora`, and need the parameters that Aurora's need."""
+"""Boreal's features work despite Aurora's refusals, and need the parameters that Aurora's need."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def test_a_deployment_and_an_integration_need_their_parameters(aurora, tmp_path)
 def with_own_group(clusters, name):
     family = {"DBParameterGroupFamily": "aurora-postgresql17", "Description": name}
     clusters.rds.create_db_cluster_parameter_group(DBClusterParameterGroupName=name, **family)
-    cluster = clusters.postgres(name, major=17, like_aurora=True, DBClusterParameterGroupName=name)
+    cluster = clusters.postgres(name, major=17, DBClusterParameterGroupName=name)
     cluster.query("create table orders (id int primary key)")
     return cluster
 

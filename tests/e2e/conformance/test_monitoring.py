@@ -1,4 +1,4 @@
-"""What monitoring tools ask has an answer on writers and readers, in both modes."""
+"""What monitoring tools ask has an answer on writers and readers."""
 
 from __future__ import annotations
 
@@ -9,36 +9,31 @@ _TLS = """select current_setting('ssl'), ssl, version, cipher is not null, bits 
     (ssl_is_used(), ssl_version(), ssl_cipher()) is not distinct from (ssl, version, cipher)
     from pg_stat_ssl where pid = pg_backend_pid()"""
 _ARGUMENTS = {"": "", "OUT": "", "oid": "5", "pid": "pg_backend_pid()", "showtext": "true"}
+on_both = pytest.mark.parametrize("reader", [False, True], ids=["writer", "reader"])
 
 
-@pytest.fixture(params=["writer", "reader"])
-def server(request, plain, aurora):
-    """A cluster, and whether to ask its reader."""
-    return (aurora, True) if request.param == "reader" else (plain, False)
-
-
-def test_a_session_shows_its_tls(server):
-    cluster, reader = server
-    cluster.query("set synchronous_commit = remote_apply; create extension if not exists sslinfo")
+@on_both
+def test_a_session_shows_its_tls(aurora, reader):
+    aurora.query("set synchronous_commit = remote_apply; create extension if not exists sslinfo")
     for options, expected in (
         ({}, ("on", True, "TLSv1.3", True, True, True)),
         ({"ssl_max_protocol_version": "TLSv1.2"}, ("on", True, "TLSv1.2", True, True, True)),
     ):
-        with cluster.connect(reader=reader, **options) as session:
+        with aurora.connect(reader=reader, **options) as session:
             assert session.execute(_TLS).fetchone() == expected
-    if reader and cluster.major >= 17:  # with --like-aurora, these versions require TLS
+    if aurora.major >= 17:  # these versions require TLS
         with pytest.raises(psycopg.OperationalError, match="force_ssl is on"):
-            cluster.connect(reader=reader, sslmode="disable")
+            aurora.connect(reader=reader, sslmode="disable")
     else:
-        with cluster.connect(reader=reader, sslmode="disable") as session:
+        with aurora.connect(reader=reader, sslmode="disable") as session:
             assert session.execute(_TLS).fetchone() == ("on", False, None, False, None, True)
 
 
-def test_every_statistics_function_can_be_called(server):
-    cluster, reader = server
+@on_both
+def test_every_statistics_function_can_be_called(aurora, reader):
     listed = """select "Name", substring("Argument data types" from '^\\w*')
         from aurora_list_builtins() where starts_with("Name", 'aurora_stat_')"""
-    with cluster.connect(reader=reader) as session:
+    with aurora.connect(reader=reader) as session:
         functions = session.execute(listed).fetchall()
         assert len(functions) == 12
         for name, first in functions:
@@ -46,8 +41,8 @@ def test_every_statistics_function_can_be_called(server):
             assert found or name == "aurora_stat_logical_wal_cache"
 
 
-def test_the_functions_begin_with_the_columns_of_this_version(plain):
-    with plain.connect() as session, session.transaction(force_rollback=True):
+def test_the_functions_begin_with_the_columns_of_this_version(aurora):
+    with aurora.connect() as session, session.transaction(force_rollback=True):
         session.execute("create extension if not exists pg_stat_statements")
         for name in ("stat_activity()", "stat_database()", "stat_statements(true)"):
             view, function = (

@@ -1,4 +1,4 @@
-"""A server runs with the parameters that the AWS API reports, in both modes.
+"""A server runs with the parameters that the AWS API reports.
 
 Method: every parameter that a group describes is compared with the server's pg_settings.
 """
@@ -67,13 +67,12 @@ def _mismatches(cluster, reported):
 @pytest.mark.parametrize("mode", ["aurora", "plain"])
 def test_the_server_has_every_value_of_the_default_group(request, clusters, major, mode):
     cluster, rds = request.getfixturevalue(mode), clusters.rds
-    clusters.set_mode(like_aurora=mode == "aurora")
     family = {"DBParameterGroupFamily": f"aurora-postgresql{major}"}
     group = f"default.aurora-postgresql{major}"
     reported = _reported(rds, group)
     assert _mismatches(cluster, reported) == {}
     auroras = {(x.name, x.value) for x in DEFAULTS if x.from_major <= major}
-    assert auroras & reported.items() == (auroras if mode == "aurora" else set())
+    assert auroras <= reported.items()
     assert {"max_connections", "max_prepared_transactions", "wal_level"} <= reported.keys()
 
     assert _values(rds.describe_db_parameters(DBParameterGroupName=group)["Parameters"]) == reported
@@ -85,21 +84,21 @@ def test_the_server_has_every_value_of_the_default_group(request, clusters, majo
         assert _values(pages.search("EngineDefaults.Parameters")) == reported
 
 
-def test_aurora_has_neither_logical_decoding_nor_prepared_transactions(aurora, plain):
+@pytest.mark.parametrize("mode", ["aurora", "plain"])
+@pytest.mark.usefixtures("major")
+def test_aurora_has_neither_logical_decoding_nor_prepared_transactions(request, mode):
+    cluster = request.getfixturevalue(mode)
     temporary_slot = "select 1 from pg_create_logical_replication_slot('t', 'pgoutput', true)"
     two_phases = ("begin", "prepare transaction 'by default'", "commit prepared 'by default'")
     for statements in ((temporary_slot,), two_phases):
-        with plain.connect() as session:
-            list(map(session.execute, statements))
         with (
-            aurora.connect() as session,
+            cluster.connect() as session,
             pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState),
         ):
             list(map(session.execute, statements))
 
 
-def test_aurora_needs_tls_from_version_17(aurora, plain):
-    plain.connect(sslmode="disable").close()
+def test_aurora_needs_tls_from_version_17(aurora):
     if aurora.major < 17:
         aurora.connect(sslmode="disable").close()
     else:
@@ -151,11 +150,10 @@ def _with_own_group(clusters, name, major, **options):
 def test_a_slot_lasts_only_while_logical_replication_is_on(clusters, major):
     """A slot that outlived a writer with wal_level = replica would skip that writer's changes."""
     rds = clusters.rds
-    cluster = _with_own_group(clusters, f"decoding{major}", major, like_aurora=True, readers=1)
+    cluster = _with_own_group(clusters, f"decoding{major}", major, readers=1)
     chosen = {"track_functions": "all", "apg_ccm_enabled": "1", "rds.log_retention_period": "1440"}
     _set(rds, cluster.name, chosen)
     _reboot_with(cluster, "1", "logical")
-    clusters.set_mode(like_aurora=False)  # a custom group shows the defaults of its clusters
     reported = _reported(rds, cluster.name)
     assert chosen.items() <= reported.items()
     assert _mismatches(cluster, reported) == {}
@@ -175,11 +173,9 @@ def test_a_slot_lasts_only_while_logical_replication_is_on(clusters, major):
 
 @pytest.mark.long
 @pytest.mark.expects("restart", "failover")
-@pytest.mark.parametrize(("like_aurora", "on_medium"), [(True, "450"), (False, "1802")])
-def test_max_connections_follows_a_change_of_class(clusters, major, like_aurora, on_medium):
-    """Without the switch, an instance keeps the limit of the largest writer."""
-    name = f"resized{major}-{on_medium}"
-    cluster = _with_own_group(clusters, name, major, like_aurora=like_aurora, readers=1)
+def test_max_connections_follows_a_change_of_class(clusters, major):
+    name = f"resized{major}"
+    cluster = _with_own_group(clusters, name, major, readers=1)
 
     def resize(instance, instance_class):
         cluster.rds.modify_db_instance(
@@ -190,12 +186,12 @@ def test_max_connections_follows_a_change_of_class(clusters, major, like_aurora,
     writer = _writer_of(cluster)
     (reader,) = {f"{name}-1", f"{name}-2"} - {writer}
     resize(reader, "db.t4g.medium")
-    _await_setting(cluster, "max_connections", on_medium, reader=True)
+    _await_setting(cluster, "max_connections", "450", reader=True)
     resize(reader, "db.r6g.xlarge")
     _await_setting(cluster, "max_connections", "3604", reader=True)
     cluster.rds.failover_db_cluster(DBClusterIdentifier=name)
     _await_setting(cluster, "max_connections", "3604")
-    _await_setting(cluster, "max_connections", "1802" if like_aurora else "3604", reader=True)
+    _await_setting(cluster, "max_connections", "1802", reader=True)
 
     _set(cluster.rds, name, {"max_connections": "120"})
     cluster.rds.reboot_db_instance(DBInstanceIdentifier=_writer_of(cluster))

@@ -1,4 +1,4 @@
-"""Prometheus's postgres_exporter works in both modes, and with the switch fails as on Aurora.
+"""Prometheus's postgres_exporter fails as on Aurora, and with the opt-out not at all.
 
 Its users report two errors from Aurora, in issues 1273 and 1309 of its repository.
 """
@@ -45,7 +45,7 @@ def _scrape(exporter, cluster, endpoint):
     return metrics, dict(re.findall(r'"collector failed" name=(\w+) .*err="pq: (.*)"', log))
 
 
-def test_without_the_switch_no_collector_fails(exporter, plain):
+def test_with_the_opt_out_no_collector_fails(exporter, plain):
     metrics, errors = _scrape(exporter, plain, "Endpoint")
     assert errors == {}
     assert "\npg_up 1\n" in metrics
@@ -53,7 +53,7 @@ def test_without_the_switch_no_collector_fails(exporter, plain):
 
 
 @pytest.mark.parametrize("endpoint", ["Endpoint", "ReaderEndpoint"])
-def test_with_the_switch_those_fail_that_fail_on_aurora(exporter, aurora, endpoint):
+def test_those_collectors_fail_that_fail_on_aurora(exporter, aurora, endpoint):
     metrics, errors = _scrape(exporter, aurora, endpoint)
     assert errors.keys() == {"wal", "replication"}
     assert all("is currently not supported for Aurora" in each for each in errors.values())

@@ -1,4 +1,4 @@
-"""A cluster with `--like-aurora` refuses what Aurora refuses, and any other only logs that.
+"""A cluster refuses what Aurora refuses, and with boreal.like_aurora=0 only logs that.
 
 tests/integration/compute_node/test_aurora_refusals.py has the variants, on single servers.
 """
@@ -47,7 +47,7 @@ def test_rds_extensions_lists_only_what_aurora_offers(aurora):
     assert {"hstore"} < set(listed.split(", ")) <= set(OFFERED_EXTENSIONS)
 
 
-def test_without_the_switch_the_servers_log_names_what_aurora_would_refuse(plain):
+def test_with_the_opt_out_the_servers_log_names_what_aurora_would_refuse(plain):
     plain.query("select pg_last_xact_replay_timestamp()")
     file = {"DBInstanceIdentifier": f"{plain.name}-1", "LogFileName": "error/postgresql.log"}
     until(

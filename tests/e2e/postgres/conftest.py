@@ -8,12 +8,16 @@ from tests.e2e.shared_cluster import SharedCluster
 
 
 class ClusterWithSettings(SharedCluster):
-    """Started with the settings that test_settings.py looks for."""
+    """Started with the settings that test_settings.py looks for, and with those that Aurora needs
+    for logical decoding and two-phase commit.
+    """
 
     options = (
         *SharedCluster.options,
         "--setting=work_mem=17MB",
         "--setting=shared_preload_libraries=vector",
+        "--setting=rds.logical_replication=1",
+        "--setting=max_prepared_transactions=100",
     )
     any_writer = True
 

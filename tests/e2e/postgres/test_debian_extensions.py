@@ -63,6 +63,7 @@ def rds(fleet):
         )
         libraries = "rdsutils,pg_cron,pgaudit,pg_hint_plan,pg_partman_bgw"
         modify_group(client, {"shared_preload_libraries": libraries, "pgaudit.role": "rds_pgaudit"})
+        modify_group(client, {"rds.logical_replication": "1"})  # for blue/green
         yield client
 
 

@@ -50,7 +50,7 @@ def fleet(tmp_path_factory):
         fleet = LocalCluster(directory)
         fleet.init_option = f"--init={scripts}"
         with pytest.raises(AssertionError, match=r"4\.sql failed with exit code"):
-            fleet.up(fleet.init_option, f"--locale={locales.AURORA}")
+            fleet.up(fleet.init_option)
         yield fleet
 
 
@@ -85,7 +85,7 @@ def test_the_operator_chooses_a_default_build_and_allows_its_extension(fleet):
     refused = fleet.boreal("engines", "add", str(home), "--allow-extension=adminpack", check=False)
     assert "cannot be allowed" in refused
     fleet.boreal("engines", "default", str(home), "--allow-extension=mine")
-    fleet.boreal("create", "own")
+    fleet.boreal("create", "own", "--no-like-aurora", f"--locale={locales.DEFAULT}")
     builds = json.loads(fleet.boreal("engines", "--json"))
     defaults = [x for x in builds if x["default"] and x["version"].startswith("17.")]
     assert [each["clusters"] for each in defaults] == [["own"]]

@@ -15,7 +15,9 @@ import pytest
 
 from boreal.engines.majors import DEFAULT
 from boreal.engines.postgres.extensions import POLICIES
+from boreal.model import like_aurora
 from tests.e2e.local import LocalCluster
+from tests.e2e.postgres.dynamic_settings import turned_off
 from tests.e2e.roles import await_replay, settled
 from tests.support.waiting import TIMEOUT_S
 
@@ -88,8 +90,10 @@ def test_the_master_user_creates_them(cluster: LocalCluster) -> None:
     assert created >= _NEEDED
 
 
-def test_what_reaches_further_stays_refused(cluster: LocalCluster) -> None:
-    with cluster.connect() as connection:
+def test_what_reaches_further_stays_refused_with_the_opt_out(cluster: LocalCluster) -> None:
+    """Aurora lacks most of these extensions."""
+    with turned_off(cluster, like_aurora.SETTING), cluster.connect() as connection:
+        create_all(connection)
         connection.execute("create server files foreign data wrapper file_fdw")
         refused(
             connection,

@@ -20,6 +20,7 @@ from psycopg import sql
 
 from boreal.local.aws import keys_file
 from tests.e2e.local import LocalCluster
+from tests.e2e.postgres.dynamic_settings import turned_off
 from tests.e2e.roles import await_answer, await_replay
 from tests.support.waiting import until
 from tests.unit.shared.test_iam_token import KEY, SECRET, made
@@ -42,7 +43,8 @@ def _cluster(cluster: LocalCluster) -> Iterator[LocalCluster]:
         session.execute("grant rds_iam to jane, in_between")
         session.execute("grant in_between to john")
         make(session, "ordinary")
-    yield cluster
+    with turned_off(cluster, "rds.force_ssl"):  # it would refuse plain logins before IAM does
+        yield cluster
     cluster.query("drop role jane, john, in_between, ordinary")
 
 

@@ -26,7 +26,7 @@ from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.clones import clone
 from tests.e2e.local import LocalCluster
 from tests.e2e.rds import available, deleted
-from tests.e2e.roles import await_answer, await_new_life, settled
+from tests.e2e.roles import await_answer, await_new_life, await_replay, settled
 from tests.support.aws_account import Account
 from tests.support.ports import free_ports
 from tests.support.prepared_postgres import prepared_postgres
@@ -55,7 +55,6 @@ INSERTED = re.compile(rb"N\x00\x02t....(\w+)t....(\d+)\n", re.DOTALL)
 def _cluster(cluster: LocalCluster) -> LocalCluster:
     cluster.query("; ".join(LAB_TABLES))
     cluster.query("create publication changes for table ledger, lab_stream, lab_once")
-    administer(cluster, "alter role boreal replication")
     return cluster
 
 
@@ -363,9 +362,7 @@ def test_a_slot_far_behind_loses_nothing_in_a_failover(cluster: LocalCluster) ->
     cluster.query("insert into ledger values ('far', 1)")
     begin_segments(cluster, 2048 // 16 + 12)
     cluster.take_bundle()
-    ((end,),) = cluster.query("select pg_current_wal_flush_lsn()::text")
-    replayed = f"select pg_last_wal_replay_lsn() >= '{end}'"
-    until(lambda: cluster.query(replayed, cluster.reader_dsn) == [(True,)], "the reader's replay")
+    await_replay(cluster)
     cluster.boreal("failover")
     assert inserted(cluster, "far") == [(b"far", b"1")]
     cluster.query("select pg_drop_replication_slot('far')")

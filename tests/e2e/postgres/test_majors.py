@@ -9,12 +9,15 @@ import pytest
 
 from boreal.engines.majors import MAJORS
 from boreal.local.cluster import directory_of
+from boreal.model import like_aurora
 from tests.e2e.clones import created
 from tests.e2e.local import LocalCluster, local_cluster
+from tests.e2e.postgres.dynamic_settings import turned_off
 from tests.support.waiting import until
 
 _ROWS = 20_000
 _SUM = "select count(*), sum(n) from t"
+_DECODING = "--setting=rds.logical_replication=1"
 _SCHEMA = (
     "create extension vector",
     f"insert into t select i, 1, repeat('x', 100) from generate_series(1, {_ROWS}) i",
@@ -32,7 +35,7 @@ _EXPECTED = [(_ROWS * 9 // 10, _ROWS * 11 // 10)]
 
 @pytest.fixture(scope="module")
 def fleet():
-    options = ("--engine-version=18", "--readers=1", "--setting=shared_buffers=32MB")
+    options = ("--engine-version=18", "--readers=1", "--setting=shared_buffers=32MB", _DECODING)
     with local_cluster(*options) as cluster:
         yield cluster
 
@@ -50,13 +53,13 @@ def major_of(cluster):
 def test_data_survives_cold_reads_a_failover_and_a_clone(fleet, major):
     cluster = fleet
     if major == 16:
-        options = ("--no-like-aurora", "--setting=rds.logical_replication=1")
-        fleet.boreal("create", "sixteen", "--engine-version=16.5", *options)
+        fleet.boreal("create", "sixteen", "--engine-version=16.5", _DECODING)
         cluster = in_fleet(fleet, "sixteen")
         cluster.boreal("add-reader")
-        for version in ("", "version '1.0'"):  # later majors lack this extension
-            with pytest.raises(psycopg.errors.InsufficientPrivilege):
-                cluster.query(f"create extension adminpack {version}")
+        with turned_off(cluster, like_aurora.SETTING):
+            for version in ("", "version '1.0'"):  # later majors lack this extension
+                with pytest.raises(psycopg.errors.InsufficientPrivilege):
+                    cluster.query(f"create extension adminpack {version}")
     assert major_of(cluster) == major
     lz4_and_icu = "" if major == 16 else 'compression lz4 collate "de-x-icu"'
     cluster.query(f"create table t (id int primary key, n int, body text {lz4_and_icu})")
@@ -144,7 +147,7 @@ def test_the_warehouse_leaves_out_a_virtual_column_instead_of_showing_nulls(flee
         "create table twice (id int primary key, b int generated always as (id * 2), c int)"
     )
     fleet.query("insert into twice (id, c) values (1, 5)")
-    fleet.boreal("integration create")
+    fleet.boreal("integration create", "--yes")
     fleet.query("insert into twice (id, c) values (2, 6)")
     until(lambda: "\n2," in copied(), "the second row")
     assert copied() == "id,c\n1,5\n2,6\n"

@@ -23,6 +23,7 @@ from psycopg import errors
 from boreal.local.ports import free_ports, is_free
 from boreal.local.processes import LocalProcesses
 from tests.e2e.postgres import raw_client as raw
+from tests.e2e.postgres.dynamic_settings import turned_off
 from tests.e2e.postgres.raw_client import RawClient
 from tests.support import npm
 from tests.support.aws_account import Account
@@ -32,6 +33,13 @@ from tests.support.waiting import TIMEOUT_S, until
 
 READERS = 1
 PASSWORDS = {"alice": "pässword-a", "bob": "password-b"}
+
+
+@pytest.fixture(name="cluster", scope="module")
+def _cluster(cluster):
+    """Raw clients have no TLS, and then the proxy's connections have none either."""
+    with turned_off(cluster, "rds.force_ssl"):
+        yield cluster
 
 
 @pytest.fixture(scope="module")

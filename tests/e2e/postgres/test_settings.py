@@ -1,4 +1,4 @@
-"""Goal: PostgreSQL behaves here as stock PostgreSQL does after initdb, and as users set it.
+"""Goal: PostgreSQL has stock's settings after initdb, except for Aurora's defaults and the user's.
 
 Method: every row of pg_settings beside a stock cluster's, with a reason for each difference; the
 command changes settings of a cluster of real processes, of which one restarts before the others.
@@ -12,6 +12,7 @@ from functools import partial
 import psycopg
 import pytest
 
+from boreal.engines.differences.postgres_defaults import DEFAULTS
 from boreal.engines.majors import DEFAULT
 from boreal.model.settings_store import SettingsStore
 from boreal.names import CONTROL
@@ -43,12 +44,17 @@ _DIFFERENCES = {
     "io_combine_limit": _READ_AHEAD,
     "recovery_prefetch": "it would fetch the pages whose records a reader skips",
     "boreal.skip_redo": "a reader replays only the records of pages that it holds",
-    "wal_level": "logical replication works at once",
+    "wal_level": "it follows rds.logical_replication",
     "max_standby_streaming_delay": "as Aurora has it",
-    "max_prepared_transactions": "two-phase commit works",
+    **{each.name: "Aurora's default" for each in DEFAULTS},
+    "max_connections": "Aurora's formula",
     "dynamic_shared_memory_type": "nothing is left in /dev/shm by what was killed",
     **dict.fromkeys(("shared_buffers", "wal_buffers"), "the machine's memory"),
     **dict.fromkeys(("shared_memory_size", "shared_memory_size_in_huge_pages"), "the same"),
+    **{
+        f"{each}_buffers": "they follow shared_buffers"
+        for each in ("commit_timestamp", "subtransaction", "transaction")
+    },
     "log_line_prefix": "one log for all of an instance's processes",
     **dict.fromkeys(("tcp_keepalives_idle", "tcp_keepalives_interval"), "lost clients hold locks"),
     "tcp_keepalives_count": "the same",
@@ -67,7 +73,7 @@ _DIFFERENCES = {
     "boreal.scale_down_delay": "serverless instances",
     "boreal.storage_eviction_limit": "storage nodes that lag",
     "ssl": "the shim offers TLS",
-    "boreal.like_aurora": "the mode that the cluster was created with",
+    "boreal.like_aurora": "the opt-out from Aurora's refusals",
     "krb_server_keyfile": "where the PostgreSQL lies that runs",
 }
 
@@ -110,12 +116,12 @@ def test_force_ssl_refuses_plain_connections(cluster: LocalCluster) -> None:
             return "no encryption" in str(error)
         return False
 
-    cluster.boreal("settings", "rds.force_ssl=1")
+    cluster.boreal("settings", "rds.force_ssl=0")
+    until(lambda: not is_refused(cluster.dsn), "a plain connection")
+    cluster.boreal("settings", "--reset=RDS.force_ssl")
     for dsn in (cluster.dsn, cluster.reader_dsn, *map(cluster.dsn_of, cluster.instances)):
         until(partial(is_refused, dsn), "a plain connection to be refused")
         assert cluster.query("show rds.force_ssl", dsn) == [("on",)]
-    cluster.boreal("settings", "--reset=RDS.force_ssl")
-    until(lambda: not is_refused(cluster.dsn), "a plain connection")
 
 
 def test_a_restart_is_pending_while_it_would_change_something(cluster: LocalCluster) -> None:
@@ -123,7 +129,8 @@ def test_a_restart_is_pending_while_it_would_change_something(cluster: LocalClus
         cluster.boreal("settings", *changes)
         return set(ask_control(cluster, lambda control: control.pending_restart()))
 
-    assert pending("max_connections=0x64") == set()
+    ((connections,),) = cluster.query("show max_connections")
+    assert pending(f"max_connections={int(connections):#x}") == set()
     assert pending("--reset=max_connections", "--reset=shared_preload_libraries") == {
         *cluster.instances
     }
@@ -155,18 +162,20 @@ def test_bad_settings_are_left_out_by_either_route(cluster: LocalCluster) -> Non
 @pytest.mark.long
 def test_what_waits_for_a_restart_comes_one_by_one(cluster: LocalCluster) -> None:
     """The writer allows for more than its reader does: that one starts over by itself."""
+    ((present,),) = cluster.query("show max_connections")
     for name in cluster.instances:  # the test before may have restarted one
-        until(partial(_shows, cluster, name, "max_connections", "100"), name)
+        until(partial(_shows, cluster, name, "max_connections", present), name)
+    more = str(int(present) + 30)
     reader, writer = cluster.reader_names()[0], cluster.writer_name()
-    first = json.loads(cluster.boreal("settings", "--json", "max_connections=130"))
+    first = json.loads(cluster.boreal("settings", "--json", f"max_connections={more}"))
     assert [each for each in first if each["name"] == "max_connections"] == [
-        {"name": "max_connections", "value": "130", "awaiting_restart": sorted((reader, writer))}
+        {"name": "max_connections", "value": more, "awaiting_restart": sorted((reader, writer))}
     ]
     cluster.boreal("add-reader")
     added = cluster.instances[-1]
     cluster.boreal("failover", f"--target={added}")
     for name in cluster.instances:
-        has = partial(_shows, cluster, name, "max_connections", "130")
+        has = partial(_shows, cluster, name, "max_connections", more)
         until(has, f"{name} to have it")
     cluster.query("create table written as select 2 as n")
     settled(cluster)

@@ -1,6 +1,6 @@
 """No command turns logical replication off, and so drops a slot, without the user's consent.
 
-Method: a fleet with `--like-aurora`, where that parameter decides whether slots exist.
+Method: a fleet with a slot, which exists only while rds.logical_replication is on.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ OFF = "rds.logical_replication=0"
 
 
 def test_only_consent_or_the_lack_of_slots_lets_it_be_turned_off():
-    with local_cluster("--like-aurora", "--setting=rds.logical_replication=1") as cluster:
+    with local_cluster("--setting=rds.logical_replication=1") as cluster:
         cluster.query("select pg_create_logical_replication_slot('orders', 'pgoutput')")
         cluster.boreal("down")
         for command in (("up", f"--setting={OFF}"), ("settings", OFF)):

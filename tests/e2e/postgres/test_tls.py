@@ -272,8 +272,8 @@ def test_clients_check_the_name_at_every_address(cluster: LocalCluster, foreign:
                 assert session.execute("select 1").fetchone() == (1,)
         with cluster.connect(dsn) as session:
             assert session.pgconn.ssl_in_use  # as libpq prefers
-        with cluster.connect(dsn, sslmode="disable") as session:
-            assert not session.pgconn.ssl_in_use
+        with pytest.raises(psycopg.OperationalError, match="no encryption"):
+            cluster.connect(dsn, sslmode="disable")
         with pytest.raises(psycopg.OperationalError, match="certificate verify failed"):
             cluster.connect(dsn, sslmode="verify-full", sslrootcert=str(foreign / "ca.crt"))
 

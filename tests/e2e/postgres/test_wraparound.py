@@ -19,7 +19,7 @@ from boreal.types import parse_lsn
 from tests.e2e.clones import clone
 from tests.e2e.local import LocalCluster, fleet_directory
 from tests.e2e.postgres.test_prepared import subtransactions
-from tests.e2e.roles import await_answer, await_replay, settled
+from tests.e2e.roles import await_feedback, await_replay, settled
 from tests.support.waiting import until
 
 READERS = 2
@@ -81,6 +81,8 @@ def _cluster() -> Iterator[LocalCluster]:
             f"--readers={READERS}",
             "--setting=autovacuum_freeze_max_age=100000",
             "--setting=autovacuum_naptime=1",
+            "--setting=rds.logical_replication=1",
+            "--setting=max_prepared_transactions=10",
         )
         cluster.query(
             "create table prepared (gid text);"
@@ -126,8 +128,7 @@ def crossed(cluster: LocalCluster) -> list[str]:
     with cluster.connect(cluster.dsn_of("db-3")) as report:
         report.execute("begin isolation level repeatable read")
         assert report.execute(_BALANCE).fetchone() == (_ROWS, 0)
-        held = "select bool_or(xmin is not null) from pg_replication_slots"
-        await_answer(cluster, held, [(True,)], cluster.dsn)
+        await_feedback(cluster, holds=True)
         cluster.query(f"{subtransactions('across', 1200)} prepare transaction 'across'")
         add_one(cluster)
         cluster.query(_FILL)

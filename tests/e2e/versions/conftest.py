@@ -1,4 +1,6 @@
-"""One fleet of PostgreSQL 17, with an archive. Tests work on clones of its first cluster."""
+"""One fleet of PostgreSQL 17, with an archive and logical replication. Tests work on clones of its
+first cluster.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +26,8 @@ def archive():
 @pytest.fixture(scope="package")
 def fleet(archive):
     options = ("--readers=0", f"--archive={archive}", "--archive-timeout=1s")
-    with local_cluster(*options, "--setting=shared_buffers=32MB", long_path=True) as running:
+    settings = ("--setting=shared_buffers=32MB", "--setting=rds.logical_replication=1")
+    with local_cluster(*options, *settings, long_path=True) as running:
         yield running
 
 

@@ -32,6 +32,10 @@ _STEMMED = """create table docs (body text primary key,
 _REFERENCED = """create table shops (id int primary key); insert into shops values (1);
   create table visits (shop int primary key references shops) partition by list (shop);
   create table all_visits partition of visits default"""
+_REPLICATION = {
+    "postgres": "--setting=rds.logical_replication=1",
+    "mysql": "--setting=binlog_format=ROW",
+}
 
 pytestmark = pytest.mark.expects("restart", "failover")
 
@@ -95,7 +99,7 @@ def test_aws_switches_over_to_a_newer_version_with_other_parameters(fleet, rds, 
     assert former["EngineVersion"] == before["EngineVersion"]
     assert completed["Source"] == former["DBClusterArn"]
     old = cluster_of(fleet, deployment(shop)["green"])
-    assert (major_of(old), old.query("select count(*) from orders")) == (16, [(3,)])
+    assert (major_of(old), old.query("select count(*) from orders")) == (17, [(3,)])
     with pytest.raises(psycopg.errors.ReadOnlySqlTransaction), old.connect() as session:
         session.execute("delete from orders")
     await_cleanup(shop, old)
@@ -142,7 +146,7 @@ def test_one_changed_row_in_200_mb_among_200_tables_stops_the_switchover(fleet, 
         directory = directory_of(fleet.directory, name)
         return MysqlCluster(directory) if engine == "mysql" else cluster_of(fleet, name)
 
-    fleet.boreal("create", name, f"--engine={engine}")
+    fleet.boreal("create", name, f"--engine={engine}", _REPLICATION[engine])
     shop, numbers = cluster(name), ", ".join(f"({n})" for n in range(500))
     with shop.connect() as connection, connection.cursor() as cursor:
         for n in range(200):
@@ -169,7 +173,7 @@ def test_one_changed_row_in_200_mb_among_200_tables_stops_the_switchover(fleet, 
 
 @pytest.mark.long
 def test_mysql_carries_ddl_and_keyless_rows_over_a_failover_of_blue(fleet, name):
-    fleet.boreal("create", name, "--engine=mysql")
+    fleet.boreal("create", name, "--engine=mysql", _REPLICATION["mysql"])
     shop, green = (MysqlCluster(directory_of(fleet.directory, x)) for x in (name, "green"))
     shop.boreal("add-reader")
     shop.run("create table orders (id int auto_increment primary key)")
@@ -200,7 +204,7 @@ def test_a_switchover_that_loses_the_control_plane_keeps_rows_encryption_and_bac
     def stage():
         return shop.entry().spec.blue_green.stage
 
-    fleet.boreal("create", name, "--encrypt", "--retention=1")
+    fleet.boreal("create", name, "--encrypt", "--retention=1", _REPLICATION["postgres"])
     shop = cluster_of(fleet, name)
     shop.query("create table t (n int primary key); insert into t values (1)")
     with writing(shop):
@@ -261,10 +265,10 @@ def test_a_kill_at_each_step_ends_on_one_version_with_every_row(fleet, shop, nam
 def test_an_encrypted_serverless_cluster_keeps_its_backup_across_a_switchover(fleet, archive, name):
     fleet.boreal("create", name, "--encrypt", "--retention=1", "--capacity=0.5:2")
     shop, times = cluster_of(fleet, name), {}
-    shop.query("create table t (major int primary key); insert into t values (16)")
+    shop.query("create table t (major int primary key); insert into t values (17)")
     await_restorable(fleet, name=name)
-    times[16] = await_restorable(fleet, name=name)
-    shop.boreal("blue-green create", "--to=18", "--capacity=1:4")
+    times[17] = await_restorable(fleet, name=name)
+    shop.boreal("blue-green create", "--to=18", "--capacity=1:4", "--yes")
     switched = shop.boreal("blue-green switchover", "--json")
     check_fields("blue-green switchover", json.loads(switched))
     shop.query("update t set major = 18")
