@@ -91,7 +91,7 @@ def test_the_operator_chooses_a_default_build_and_allows_its_extension(fleet):
     assert [each["clusters"] for each in defaults] == [["own"]]
 
     with pytest.raises(psycopg.NotSupportedError, match="boreal engines add"):
-        fleet.query("create extension mine")
+        fleet.query("create extension hll")  # Aurora offers it, and this build lacks it
     with fleet.connect(fleet.boreal("dsn", "--cluster=own").strip()) as own:
         assert own.execute(SORTED).fetchall() == [("Banana apple cherry",)]
         with pytest.raises(psycopg.errors.InsufficientPrivilege, match="--allow-extension"):
