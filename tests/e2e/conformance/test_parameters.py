@@ -70,7 +70,8 @@ def test_the_server_has_every_value_of_the_default_group(request, clusters, majo
     family = {"DBParameterGroupFamily": f"aurora-postgresql{major}"}
     group = f"default.aurora-postgresql{major}"
     reported = _reported(rds, group)
-    assert _mismatches(cluster, reported) == {}
+    opt_out = {"boreal.like_aurora": ("1", "off")} if mode == "plain" else {}
+    assert _mismatches(cluster, reported) == opt_out
     auroras = {(x.name, x.value) for x in DEFAULTS if x.from_major <= major}
     assert auroras <= reported.items()
     assert {"max_connections", "max_prepared_transactions", "wal_level"} <= reported.keys()
