@@ -28,10 +28,11 @@ _SQL_MODES = """ALLOW_INVALID_DATES ANSI ANSI_QUOTES ERROR_FOR_DIVISION_BY_ZERO 
     NO_UNSIGNED_SUBTRACTION NO_ZERO_DATE NO_ZERO_IN_DATE ONLY_FULL_GROUP_BY PAD_CHAR_TO_FULL_LENGTH
     PIPES_AS_CONCAT REAL_AS_FLOAT STRICT_ALL_TABLES STRICT_TRANS_TABLES TIME_TRUNCATE_FRACTIONAL
     TRADITIONAL"""
-_DEFAULT_SQL_MODE = (
+MYSQL_SQL_MODE: Final = (
     "ONLY_FULL_GROUP_BY,STRICT_TRANS_TABLES,NO_ZERO_IN_DATE,NO_ZERO_DATE,"
     "ERROR_FOR_DIVISION_BY_ZERO,NO_ENGINE_SUBSTITUTION"
 )
+"""MySQL's own default of `sql_mode`, which is strict. Aurora's is empty."""
 _ISOLATION_LEVELS = "READ-UNCOMMITTED READ-COMMITTED REPEATABLE-READ SERIALIZABLE"
 
 
@@ -140,7 +141,7 @@ _CONNECTIONS = (
     _number("password_reuse_interval", 0, 0, _U32, "Days before a password may be reused."),
 )
 _SQL = (
-    replace(_text("sql_mode", _DEFAULT_SQL_MODE, _SQL_MODES, "The SQL modes."), kind="list"),
+    replace(_text("sql_mode", MYSQL_SQL_MODE, _SQL_MODES, "The SQL modes."), kind="list"),
     _text("character_set_server", "utf8mb4", _CHARACTER_SETS, "Character set of new databases."),
     _text("collation_server", "utf8mb4_0900_ai_ci", "", "Collation of new databases."),
     _text("time_zone", "SYSTEM", "", "Time zone of new sessions: a name or an offset."),

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from pymysql.constants import CLIENT, ER
 
+from boreal.engines.mysql.parameters import MYSQL_SQL_MODE
 from boreal.engines.mysql.privileges import RDS_ADMIN
 from boreal.engines.mysql.tool_comment import TOOL_COMMENT
 from boreal.errors import BadUsage
@@ -35,13 +36,14 @@ def load_dump(
     """Run a dump, given as pieces of any size. Whatever is not loaded as it is gets a notice.
 
     A dump without USE goes into the database that its header names, else into `boreal`.
-    A script starts in the server's SQL mode, and a dump in none.
+    A script starts in MySQL's default SQL mode, and a dump in none.
     BadUsage if it is truncated, SqlFailed at the first statement that the server refuses.
     """
     # After DELIMITER, the text between two delimiters may be several statements.
     with target_session(target, DEFAULT_DATABASE, client_flag=CLIENT.MULTI_STATEMENTS) as session:
         if is_script:
-            session.rows("SET sql_mode = DEFAULT, time_zone = DEFAULT")
+            # The cluster's own mode is empty, and would cut a value that does not fit.
+            session.rows("SET sql_mode = %s, time_zone = DEFAULT", (MYSQL_SQL_MODE,))
         dump = Dump(possible_definers(session))
         # MySQL 8.0 allows such keys.
         session.rows(f"{TOOL_COMMENT} SET restrict_fk_on_non_standard_key = OFF")
