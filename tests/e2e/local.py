@@ -148,6 +148,11 @@ class LocalCluster:
 
         return asyncio.run(ask())
 
+    def chosen_settings(self) -> dict[str, str]:
+        """The settings that the cluster stores, by name."""
+        listed = json.loads(self.boreal("settings", "--json"))
+        return {each["name"]: each["value"] for each in listed}
+
     def entry(self):
         """This cluster's spec and state."""
         return self.catalog(lambda catalog: catalog.get(self.config.name))

@@ -103,7 +103,7 @@ def run(connection, *statements):
 
 
 @contextmanager
-def prepared_mysql(*, writer=True, lower_case=0):
+def prepared_mysql(*, writer=True, lower_case=0, **settings):
     """A running instance `db-2` with TLS, which knows the access key of the IAM tests."""
     home = Path(tempfile.mkdtemp(prefix="boreal-mysql-"))
     try:
@@ -119,7 +119,7 @@ def prepared_mysql(*, writer=True, lower_case=0):
             port=0,
             postgres_port=free_ports(1)[0],
             master_password=PASSWORD,
-            settings=tuple(name_case.as_settings(lower_case).items()),
+            settings=tuple((name_case.as_settings(lower_case) | settings).items()),
             tls_dir=home / "tls" / "db-2",
             access_keys=home / "keys.json",
         )

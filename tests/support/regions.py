@@ -194,7 +194,8 @@ class SharedRegions:
     def acquire(self):
         """The fleets us-east-2 and us-west-2."""
         if self._fleets is None:
-            east = self._stack.enter_context(region(EAST, "--postgres=bundled"))
+            options = ("--postgres=bundled", "--setting=rds.logical_replication=1")  # for slots
+            east = self._stack.enter_context(region(EAST, *options))
             west = self._stack.enter_context(region(WEST, secondary_of=east, readers=1))
             self._fleets = settled(east, west)
         return self._fleets
@@ -295,7 +296,7 @@ class GlobalPair:
 
 
 @contextmanager
-def primary_cluster(one, other, engine=POSTGRES, *, encrypt=False, like_aurora=False):
+def primary_cluster(one, other, engine=POSTGRES, *, encrypt=False):
     """A new cluster in `one`, the only member of a global cluster of the same name.
 
     It is a clone of the first cluster if possible. Afterwards that name is removed in both fleets.
@@ -305,11 +306,10 @@ def primary_cluster(one, other, engine=POSTGRES, *, encrypt=False, like_aurora=F
         for fleet in (one, other):
             stack.callback(drop_detached, fleet, name)
         stack.callback(_dissolve, one, name)
-        if engine == POSTGRES and not (encrypt or like_aurora):
+        if engine == POSTGRES and not encrypt:
             one.boreal("clone", name, "--pause-after=never")
         else:
             options = (f"--engine={engine}", *(("--encrypt",) * encrypt))
-            options += ("--like-aurora",) * like_aurora
             one.boreal("create", name, "--pause-after=never", *options)
         one.global_("create", name, f"--cluster={name}")
         yield one.sibling(name)

@@ -1,4 +1,4 @@
-"""Tools and features that depend on MySQL's binlog behave with `--like-aurora` as on Aurora."""
+"""Tools and features that depend on MySQL's binlog behave as on Aurora."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def test_a_dump_with_gtids_is_denied_and_can_be_imported(fleet, mysql_aurora, tm
     dump = _client(mysql_aurora, "mysqldump", DATABASE, "dumped").stdout
     assert "ERROR 1227" in _client(mysql_aurora, "mysql", DATABASE, script=dump).stderr
     (tmp_path / "dump.sql").write_text(dump)
-    options = ("--like-aurora", "--engine-version=3")
+    options = ("--engine-version=3",)
     fleet.boreal("import", "dumped", f"--from={tmp_path / 'dump.sql'}", *options)
     assert "7" in fleet.boreal("mysql", "--cluster=dumped", "-e", "select id from app.dumped")
 

@@ -84,8 +84,8 @@ def test_a_later_change_is_refused(fleet, quartz):
     set_value(rds, "names-1", "1")
 
 
-def test_a_cluster_without_the_setting_cannot_get_it(fleet, mysql_plain):
-    option = f"--cluster={mysql_plain.name}"
+def test_a_cluster_without_the_setting_cannot_get_it(fleet, mysql_aurora):
+    option = f"--cluster={mysql_aurora.name}"
     assert f"{SETTING} is 0" in fleet.boreal("settings", f"{SETTING}=1", option, check=False)
 
 

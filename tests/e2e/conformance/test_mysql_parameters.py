@@ -1,4 +1,4 @@
-"""A MySQL server runs with the parameters that the AWS API reports, in both modes.
+"""A MySQL server runs with the parameters that the AWS API reports.
 
 Method: every parameter that a group describes is compared with the server's variables.
 """
@@ -43,7 +43,7 @@ def _reported(rds, group):
     }
 
 
-def _mismatches(cluster, reported, *, like_aurora):
+def _mismatches(cluster, reported):
     """The reported and the actual value of each parameter for which they differ."""
     names = sorted(reported.keys() - _NOT_COMPARABLE)
     (row,) = cluster.query("select " + ", ".join(f"@@global.{name}" for name in names))
@@ -52,41 +52,33 @@ def _mismatches(cluster, reported, *, like_aurora):
     def as_shown(name, value):
         if not formulas.is_formula(value):
             return _AS_SHOWN.get((name, value), value)
-        return str(formulas.evaluate(value, memory_bytes=16 << 30, cpus=2, rounds_log=like_aurora))
+        return str(formulas.evaluate(value, memory_bytes=16 << 30, cpus=2, rounds_log=True))
 
     return {x: (reported[x], actual[x]) for x in names if as_shown(x, reported[x]) != actual[x]}
 
 
 @pytest.mark.parametrize(
-    ("fixture", "major", "version", "like_aurora"),
+    ("fixture", "major", "version"),
     [
-        ("mysql_aurora", "8.0", "3.08.2", True),
-        ("mysql_plain", "8.0", "3.08.2", False),
-        pytest.param("mysql_aurora_84", "8.4", "8.4.7", True, marks=pytest.mark.long),
+        ("mysql_aurora", "8.0", "3.08.2"),
+        pytest.param("mysql_aurora_84", "8.4", "8.4.7", marks=pytest.mark.long),
     ],
 )
 def test_the_server_has_every_value_of_the_default_group(
-    request, clusters, *, fixture, major, version, like_aurora
+    request, clusters, *, fixture, major, version
 ):
     cluster = request.getfixturevalue(fixture)
-    clusters.set_mode(like_aurora=like_aurora)
     reported = _reported(clusters.rds, f"default.aurora-mysql{major}")
-    assert _mismatches(cluster, reported, like_aurora=like_aurora) == {}
-    assert defaults_of(version, like_aurora=like_aurora).items() <= reported.items()
-    assert (reported["sql_mode"] == "0") == like_aurora
+    assert _mismatches(cluster, reported) == {}
+    assert defaults_of(version).items() <= reported.items()
+    assert reported["sql_mode"] == "0"
 
 
-def test_version_3_has_foreign_keys_to_any_key_and_with_the_switch_truncates(
-    mysql_aurora, mysql_plain
-):
+def test_version_3_has_foreign_keys_to_any_key_and_truncates(mysql_aurora):
     tables = (
         "create table any_key (a char(2), key (a))",
         "create table to_any_key (a char(2), foreign key (a) references any_key (a))",
     )
-    with mysql_plain.connect() as session:
-        run(session, *tables)
-        with pytest.raises(pymysql.DataError, match="too long"):
-            run(session, "insert any_key values ('abc')")
     with mysql_aurora.connect(ssl=None, ssl_disabled=True) as session:
         run(session, *tables, "insert any_key values ('abc')")
     replayed = "select count(*) from information_schema.tables where table_name = 'to_any_key'"

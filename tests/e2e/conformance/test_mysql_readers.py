@@ -1,4 +1,4 @@
-"""Goal: with `--like-aurora`, clients find Aurora MySQL's readers, and no binlog replicas.
+"""Goal: clients find Aurora MySQL's readers, and no binlog replicas.
 
 Method: a writer and a reader of the shared fleet, as their master user reaches them.
 """

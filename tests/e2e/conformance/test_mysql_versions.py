@@ -50,7 +50,7 @@ def test_the_proxy_greets_with_the_requested_version(clusters, mysql_aurora):
 
 @pytest.mark.long
 def test_a_clone_keeps_the_version_until_it_is_upgraded(fleet, clusters):
-    options = ("--engine=mysql", "--engine-version=3.08.2", "--like-aurora")
+    options = ("--engine=mysql", "--engine-version=3.08.2")
     fleet.boreal("create", "three", *options)
     fleet.boreal("clone", "copy", "--from=three")
     copy = MysqlCluster(directory_of(fleet.directory, "copy"))

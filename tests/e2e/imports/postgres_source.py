@@ -35,7 +35,10 @@ insert into checked values (1); insert into indexed values (1);
 insert into computed values (1); insert into typed values ('{1}');
 create materialized view viewed as select twice(1);
 """
-"""For the database `shop`: all uses of a function that needs its search path."""
+"""For the database `shop`: all uses of a function that needs its search path.
+
+From 17 on, PostgreSQL fills indexes and materialized views without that path.
+"""
 _RELATIONS = """
 select format('%I.%I', nspname, relname), relkind from pg_class c
 join pg_namespace n on n.oid = relnamespace

@@ -69,9 +69,7 @@ def test_pg_dumpall_from_windows_keeps_roles_without_their_excess_rights(fleet, 
 
 def test_a_custom_dump_gets_the_roles_that_it_mentions(fleet, name, server, file):
     path = file(bz2.compress(client(server, "pg_dump", "--format=custom", DATABASE)))
-    assert "created without LOGIN: Odd" in assert_imports(
-        fleet, name, server, path, "--like-aurora"
-    )
+    assert "created without LOGIN: Odd" in assert_imports(fleet, name, server, path)
     with imported(fleet, name, DATABASE) as session:
         assert session.execute("show boreal.like_aurora").fetchone() == ("on",)
 

@@ -234,13 +234,14 @@ def assert_role_changes_arrived(cluster):
 
 
 def test_a_database_moves_in_under_load_and_across_restarts(fleet, source, name):
+    version = "--engine-version=16"  # the last that accepts UNQUALIFIED
     source.server.run("create database shop template template0 encoding 'LATIN1' locale 'C'")
     with source.connect("shop") as session:
         session.execute((UNQUALIFIED + SHOP).encode())
     load = "insert into orders (note) values ('new'); insert into history values (1, '{}')"
     cluster = LocalCluster(directory_of(fleet.directory, name))
     with writing(source, "shop", load):
-        said = fleet.boreal("import", name, "--from", source.url("shop"), "--yes")
+        said = fleet.boreal("import", name, "--from", source.url("shop"), version, "--yes")
         source.server.run(CHANGES + UNQUALIFIED_CHANGES, database="shop")
         with imported(fleet, name, "shop") as new:
             new.execute("begin read write; update stock set n = 9 where id = 2; commit")
@@ -526,10 +527,9 @@ def test_the_check_compares_settings_with_the_new_clusters_defaults(fleet, name)
         source.server.run("create database shop", "alter database shop set datestyle = German")
         check = ("--from", source.url("shop"), "--check")
         usual = findings(import_json(fleet, name, *check), "left behind")
-        like_aurora = findings(import_json(fleet, name, *check, "--like-aurora"), "left behind")
     assert "intervalstyle=iso_8601 (here postgres)" in usual
-    assert not [word for word in ("timezone", "datestyle", "max_prepared") if word in usual]
-    assert "max_prepared_transactions=5 (here 0)" in like_aurora
+    assert not [word for word in ("timezone", "datestyle") if word in usual]
+    assert "max_prepared_transactions=5 (here 0)" in usual
 
 
 @pytest.mark.long

@@ -130,7 +130,8 @@ def findings(fleet, name, url, *more):
     "major", [17, *(pytest.param(x, marks=pytest.mark.long) for x in (16, 18))]
 )
 def test_a_server_moves_in_whole_and_its_superusers_lose_their_rights(fleet, name, major):
-    with running_source(major, physical=True, wal_log_hints="on", max_connections="150") as source:
+    settings = {"wal_log_hints": "on", "max_connections": "150", "max_prepared_transactions": "5"}
+    with running_source(major, physical=True, **settings) as source:
         server, version = source.server, f"--engine-version={major}"
         has_checksums = server.run("show data_checksums") == [("on",)]
         server.stop()
@@ -196,6 +197,10 @@ def test_a_server_moves_in_whole_and_its_superusers_lose_their_rights(fleet, nam
                 "select count(*) > 0 from information_schema.enabled_roles": True,
                 "select count(*) from fired": 0,
                 "show work_mem": "7MB",
+                "show max_prepared_transactions": "5",
+                "show wal_level": "logical",
+                "show track_io_timing": "off",
+                "show boreal.like_aurora": "on",
                 "show data_checksums": "off",
                 "show autovacuum": "on",
                 "select setting from pg_settings where name = 'archive_command'": "(disabled)",
@@ -204,6 +209,11 @@ def test_a_server_moves_in_whole_and_its_superusers_lose_their_rights(fleet, nam
                 "select count(*) > 0 from aurora_replica_status()": True,
             }.items():
                 assert new.execute(query).fetchone() == (expected,), query
+        chosen = cluster.chosen_settings()
+        assert (chosen["max_prepared_transactions"], chosen["rds.logical_replication"]) == (
+            "5",
+            "1",
+        )
         assert not (cluster.pgdata() / "server.key").exists()
         assert " 0  pages differ" in fleet.boreal("verify", f"--cluster={name}")
 

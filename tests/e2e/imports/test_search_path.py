@@ -26,7 +26,7 @@ from tests.e2e.imports.postgres_source import UNQUALIFIED, contents, running_sou
 
 @pytest.fixture(scope="module")
 def source():
-    with running_source() as running:
+    with running_source(16) as running:
         running.server.run("create database shop owner manager")
         with running.connect("shop", "manager") as session:
             session.execute(UNQUALIFIED)

@@ -80,6 +80,27 @@ class MysqlCluster(LocalCluster):
                 f"{name} to apply the binlog",
             )
 
+    @contextmanager
+    def with_settings(self, **values):
+        """Within it the writer has these dynamic settings, and afterwards the former ones.
+
+        The last value must be new, and as the server shows it.
+        """
+        name, value = list(values.items())[-1]
+
+        def is_set():
+            return self.query(f"select concat(@@global.{name})") == [(value,)]
+
+        former = self.chosen_settings()
+        self.boreal("settings", *(f"{x}={y}" for x, y in values.items()))
+        try:
+            until(is_set, "the settings")
+            yield
+        finally:
+            undone = (f"{x}={former[x]}" if x in former else f"--reset={x}" for x in values)
+            self.boreal("settings", *undone)
+        until(lambda: not is_set(), "the former settings")
+
     def stored_files_with(self, word):
         """The files of the fleet's storage nodes that contain `word` in the clear."""
         found = []

@@ -118,7 +118,7 @@ def now():
 def test_the_description_is_true(rds, shop, mysql):
     assert (shop["Engine"], shop["EngineVersion"]) == ("aurora-mysql", VERSION)
     version, *session = mysql("select version(), current_user(), current_role(), database()")
-    assert version.startswith("8.4.")
+    assert version == "8.0.39"
     assert session == ["admin@%", '"rds_superuser_role"@"%"', "orders"]
     assert mysql("select plugin from mysql.user where user = 'admin'") == ["mysql_native_password"]
     until(lambda: mysql("select @@innodb_read_only", at="ReaderEndpoint") == ["1"], "the reader")

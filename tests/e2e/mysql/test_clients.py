@@ -1,7 +1,8 @@
 """Goal: PyMySQL, mysql2, SQLAlchemy and mysqldump behave on Boreal as on a stock MySQL.
 
 Method: each does the same work on both, as the master user and as a user with all privileges, and
-the results are compared. SQLAlchemy runs its own dialect tests, from its source distribution.
+the results are compared. The cluster has MySQL's sql_mode, and accepts clients without TLS.
+SQLAlchemy runs its own dialect tests, from its source distribution.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ import pymysql
 import pytest
 from pymysql.constants import CLIENT
 
+from boreal.engines.mysql.parameters import MYSQL_SQL_MODE
 from tests.e2e.mysql.cluster import MysqlCluster, connect, rows
 from tests.support.mysql_server import mysql_binaries, stock_mysql
 from tests.support.services import require
@@ -81,7 +83,10 @@ def _run(*command, directory=None, variables=None, stdin=b"", check=True) -> byt
 @pytest.fixture(scope="module")
 def servers(cluster: MysqlCluster) -> Iterator[tuple[str, str]]:
     """The connection strings of Boreal and of the stock server."""
-    with stock_mysql({"local_infile": "ON"}) as stock:  # Aurora's default
+    with (
+        stock_mysql({"local_infile": "ON"}) as stock,  # Aurora's default
+        cluster.with_settings(sql_mode=MYSQL_SQL_MODE, require_secure_transport="0"),
+    ):
         stock.run(
             "create database boreal",
             "create user boreal identified by 'stock'",
@@ -171,7 +176,6 @@ def _client(program: str, dsn: str, *arguments: str, stdin: bytes = b"") -> byte
     "locking",
     [
         "--single-transaction",
-        pytest.param("--lock-all-tables", marks=pytest.mark.long),
         pytest.param("--lock-tables", marks=pytest.mark.long),
     ],
 )

@@ -107,7 +107,7 @@ def test_a_cluster_with_a_reader_pauses_unless_the_reader_is_used(cluster):
             reading = dev.connect(dev.dsn_of("db-2"))
         with reading:
             cluster.query("select sleep(3)")
-            assert rows(reading, "select @@super_read_only") == [(1,)]
+            assert rows(reading, "select @@innodb_read_only") == [(1,)]
         await_pause(dev)
         question = "select n from ledger where client = 'paused'"
         with dev.connect(dev.reader_dsn) as session:

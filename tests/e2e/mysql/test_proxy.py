@@ -43,7 +43,11 @@ def shared_proxy(cluster, account):
             f"create user {user} identified by 'pw-{user}'", f"grant all on boreal.* to {user}"
         )
     logins = {"boreal": cluster.config.fleet.master_password, **{x: f"pw-{x}" for x in USERS}}
-    with running_proxy(account, "MYSQL", logins) as proxy:
+    # A client without TLS gets a connection without it.
+    with (
+        cluster.with_settings(require_secure_transport="0"),
+        running_proxy(account, "MYSQL", logins) as proxy,
+    ):
         yield proxy
     cluster.run("drop user alice, bob")
 
@@ -100,8 +104,8 @@ def test_a_client_reads_the_results_of_its_own_last_statement(proxy, one_connect
         for client in (first, second):
             rows(client, "insert into items () values ()")
         assert [one(x, "select last_insert_id()") for x in (first, second)] == [1, 2]
-        rows(first, "select 1 / 0")
-        assert [each[1] for each in rows(first, "show warnings")] == [1365]
+        rows(first, "select cast('1x' as signed)")
+        assert [each[1] for each in rows(first, "show warnings")] == [1292]
         assert rows(second, "show warnings") == []
         with pytest.raises(pymysql.Error, match="has served another client"):
             rows(first, "select row_count()")

@@ -284,19 +284,27 @@ def test_a_prepared_transaction_is_settled_on_a_reader_that_started_with_it(clus
 
 
 @pytest.mark.long
-def test_a_transaction_that_blocks_replicated_ddl_is_ended(cluster):
+@pytest.mark.parametrize(
+    ("blocker", "change", "waits"),
+    [
+        ("select * from altered where 1 = 0", "alter table altered add m int", False),
+        ("lock tables altered read", "insert into altered values (1)", True),
+    ],
+)
+def test_a_session_that_blocks_replication_is_ended(cluster, blocker, change, waits):
     reader = reader_of(cluster)
     began, dsn = incarnation(cluster, reader), cluster.dsn_of(reader)
-    cluster.run("create table altered (n int primary key)")
+    cluster.run("drop table if exists altered", "create table altered (n int primary key)")
     cluster.await_replay()
     with cluster.connect(dsn, autocommit=False) as blocking, cluster.connect(dsn) as bystander:
-        rows(blocking, "select * from altered where 1 = 0")
-        cluster.run("alter table altered add m int")
-        until(lambda: cluster.instance_status(reader).replay_lag_us > 1e6, "the lag to show")
+        rows(blocking, blocker)
+        cluster.run(change)
+        if waits:
+            until(lambda: cluster.instance_status(reader).replay_lag_us > 1e6, "the lag to show")
         cluster.await_replay()
         with pytest.raises(pymysql.OperationalError):
             rows(blocking, "select 1")
-        assert rows(bystander, "select m from altered") == []
+        assert rows(bystander, "checksum table altered") == cluster.query("checksum table altered")
     assert incarnation(cluster, reader) == began
 
 

@@ -21,8 +21,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(1800), pytest.mark.expects("
 
 @pytest.fixture
 def exports(east, west):
-    yield east.boreal("aws-env", "--like-aurora")
-    east.boreal("aws-env", "--no-like-aurora")
+    return east.boreal("aws-env")
 
 
 def switch_over(rds, target):

@@ -65,7 +65,7 @@ def archive(west, tmp_path_factory):
 def copy(east, west, archive):
     """The name of an encrypted snapshot that was copied to `west`. Its original is gone."""
     try:
-        east.boreal("create", "to-copy", "--encrypt", "--like-aurora", "--pause-after=never")
+        east.boreal("create", "to-copy", "--encrypt", "--no-like-aurora", "--pause-after=never")
         source = east.sibling("to-copy")
         source.query(f"create table kept as select '{SECRET}'::text as word")
         east.boreal("snapshot", "monday", "--from=to-copy")
@@ -81,16 +81,23 @@ def test_an_encrypted_snapshot_is_copied_and_restored_in_another_region(west, co
     assert not west.stores_in_the_clear(copy, SECRET)
     with created(west, "from-copy", f"--snapshot={copy}", verb="restore") as restored:
         assert restored.query("select word from kept") == [(SECRET,)]
-        assert restored.query("show boreal.like_aurora") == [("on",)]
-        assert "like Aurora" in restored.boreal("status")
+        assert restored.query("show boreal.like_aurora") == [("off",)]
         listed = {each["name"]: each for each in json.loads(west.boreal("clusters", "--json"))}
-        assert (listed["from-copy"]["like_aurora"], listed["main"]["like_aurora"]) == (True, False)
+        assert (listed["from-copy"]["like_aurora"], listed["main"]["like_aurora"]) == (False, True)
 
 
-def test_a_secondary_has_the_mode_of_its_primary(make_global):
-    secondary = make_global(like_aurora=True).secondary
-    secondary.await_rows("show boreal.like_aurora", [("on",)])
-    assert json.loads(secondary.boreal("status", "--json"))["like_aurora"]
+def test_a_secondary_follows_its_primarys_opt_out(east, west):
+    def await_value(shown, *, reported):
+        west.await_rows("show boreal.like_aurora", [(shown,)])
+        until(lambda: west.status()["like_aurora"] is reported, "the secondary's status")
+
+    await_value("on", reported=True)
+    east.boreal("settings", "boreal.like_aurora=0")
+    try:
+        await_value("off", reported=False)
+    finally:
+        east.boreal("settings", "--reset=boreal.like_aurora")
+    await_value("on", reported=True)
 
 
 @pytest.mark.long

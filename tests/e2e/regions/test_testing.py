@@ -17,13 +17,13 @@ def execute(dsn, statement):
 
 @pytest.mark.long
 def test_a_headless_secondary_takes_over_and_the_primary_comes_back():
-    primary = Cluster(region="us-east-2", like_aurora=True)
+    primary = Cluster(region="us-east-2", like_aurora=False)
     with primary as east, Cluster(secondary_of=east) as west:
         east.link(west, round_trip_ms=80)
         execute(west.global_dsn, "create table orders as select 42 id")
         west.switch_over_here()
         assert execute(west.dsn, "table orders") == [(42,)]
-        assert execute(west.dsn, "show boreal.like_aurora") == [("on",)]
+        assert execute(west.dsn, "show boreal.like_aurora") == [("off",)]
 
         east.start_region()  # returns once it follows
         west.kill_region()

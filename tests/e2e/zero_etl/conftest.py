@@ -7,10 +7,17 @@ from pathlib import Path
 
 import pytest
 
+from boreal.engines import MYSQL, POSTGRES
+from boreal.engines.required_parameters import for_integration
 from tests.e2e.clones import created
 from tests.e2e.local import local_cluster
 from tests.e2e.zero_etl.replicated import emptied
 from tests.support.aws_account import Account
+
+
+def required_settings(engine):
+    """The options of `boreal create` that give a source what Aurora requires of it."""
+    return [f"--setting={name}={value}" for name, value in for_integration(engine, {}).items()]
 
 
 @pytest.fixture(scope="package")
@@ -34,13 +41,14 @@ def create(fleet):
 
 @pytest.fixture(scope="package")
 def postgres_cluster(fleet):
-    with created(fleet, "flow", "--pause-after=never", verb="clone") as cluster:
+    with created(fleet, "flow", "--pause-after=never", *required_settings(POSTGRES)) as cluster:
         yield cluster
 
 
 @pytest.fixture(scope="package")
 def mysql_cluster(fleet):
-    with created(fleet, "binlog-source", "--engine=mysql", "--pause-after=never") as cluster:
+    options = ("--engine=mysql", "--pause-after=never", *required_settings(MYSQL))
+    with created(fleet, "binlog-source", *options) as cluster:
         yield cluster
 
 

@@ -44,7 +44,7 @@ class Model:
 
     def run(self, *statements):
         """In a new session. Returns the last one's rows."""
-        with self.cluster.connect(database=self.schema, ssl_disabled=True) as session:
+        with self.cluster.connect(database=self.schema) as session:
             return [run(session, statement) for statement in statements][-1]
 
     def id(self, name):

@@ -30,6 +30,12 @@ def await_deleted(rds, arn):
     until(lambda: not rds.describe_integrations(Filters=named)["Integrations"], "its deletion")
 
 
+@pytest.fixture
+def clone(create, postgres):
+    """Makes a clone that has a source's parameters."""
+    return lambda *arguments: create(*arguments, f"--from={postgres.config.name}", verb="clone")
+
+
 @contextmanager
 def suspended_warehouse(fleet):
     fleet.boreal("pause", "warehouse")
@@ -40,8 +46,8 @@ def suspended_warehouse(fleet):
 
 
 @pytest.mark.long
-def test_a_paused_source_resumes_cannot_be_deleted_and_passes_nothing_on(fleet, account, create):
-    rds, source = account.client("rds"), create("guarded", "--pause-after=1", verb="clone")
+def test_a_paused_source_resumes_cannot_be_deleted_and_passes_nothing_on(fleet, account, clone):
+    rds, source = account.client("rds"), clone("guarded", "--pause-after=1")
     until(lambda: source.entry().state.phase == ClusterState.PAUSED, "the pause")
     with replicated(account, source, "guarded") as copy:
         await_status(rds, copy.arn, "active")
@@ -112,8 +118,8 @@ def test_status_events_and_alarms_while_the_warehouse_is_down(fleet, account, po
 
 @pytest.mark.expects("restart", "failover")
 @pytest.mark.long
-def test_a_source_runs_again_after_a_stop_and_after_a_restart_of_the_fleet(fleet, account, create):
-    rds, source = account.client("rds"), create("stopped", verb="clone")
+def test_a_source_runs_again_after_a_stop_and_after_a_restart_of_the_fleet(fleet, account, clone):
+    rds, source = account.client("rds"), clone("stopped")
     with replicated(account, source, "stopped") as copy:
         copy.catch_up()
         rds.stop_db_cluster(DBClusterIdentifier="stopped")

@@ -1,7 +1,7 @@
 """Goal: `boreal integration` and `boreal warehouse sql` do what docs/zero-etl.md says.
 
-Method: the real command follows one integration of a clone from its creation to its deletion, in
-the order of the tests. The clone has a table without a key, and names and values that need quoting.
+Method: the real command follows one integration of a cluster from its creation to its deletion, in
+the order of the tests. The source has a table without a key, and text that needs quoting.
 """
 
 import shlex

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import random
 import struct
-from contextlib import closing, contextmanager
+from contextlib import closing
 
 import pymysql
 import pytest
@@ -346,23 +346,6 @@ async def test_a_prepared_transaction_too_large_to_hold_has_its_table_copied(mod
     assert await model.check() == {"t"}
 
 
-@contextmanager
-def settings(cluster, **values):
-    """Within it the cluster has these. The last one's value must be as the server shows it."""
-    name, value = list(values.items())[-1]
-
-    def is_set():
-        return cluster.query(f"select concat(@@global.{name})") == [(value,)]
-
-    cluster.boreal("settings", *(f"{name}={value}" for name, value in values.items()))
-    try:
-        until(is_set, "the settings")
-        yield
-    finally:
-        cluster.boreal("settings", *(f"--reset={name}" for name in values))
-    until(lambda: not is_set(), "the defaults")
-
-
 async def test_values_that_ddl_generates_are_the_writers(model):
     """The rows are numbered in the order of their inserts, and logged in that of their commits."""
     model.run("create table people (name char(3))")
@@ -383,8 +366,7 @@ async def test_values_that_ddl_generates_are_the_writers(model):
 
 
 async def test_the_clusters_settings_change_nothing(model):
-    with settings(
-        model.cluster,
+    with model.cluster.with_settings(
         sql_mode="ANSI,PAD_CHAR_TO_FULL_LENGTH,NO_BACKSLASH_ESCAPES",
         time_zone="+05:00",
         transaction_isolation="SERIALIZABLE",
@@ -403,12 +385,12 @@ async def test_the_clusters_settings_change_nothing(model):
 async def test_the_agent_leaves_no_transaction_open_if_autocommit_is_off(cluster):
     """It would not see new holds on binlogs, or would keep their rows locked."""
     socket = cluster.directory / await asyncio.to_thread(cluster.writer_name) / "run" / "mysql"
-    with settings(cluster, autocommit="0"), closing(Session(socket)) as session:
+    with cluster.with_settings(autocommit="0"), closing(Session(socket)) as session:
         assert await session.execute("select @@autocommit") == [(1,)]
 
 
 async def test_minimal_metadata_is_refused(two):
-    with settings(two.cluster, binlog_row_metadata="MINIMAL"):
+    with two.cluster.with_settings(binlog_row_metadata="MINIMAL"):
         two.run("delete from a")
         with pytest.raises(PositionLost, match="binlog_row_metadata"):
             await two.catch_up()

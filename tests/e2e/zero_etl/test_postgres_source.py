@@ -1,6 +1,6 @@
 """Goal: the role and the slot of an integration survive what users do to a PostgreSQL cluster.
 
-Method: one integration lives through enforced TLS, a role's grants and a killed writer.
+Method: one integration lives through a role's grants and a killed writer, with TLS required.
 tests/integration/warehouse/postgres has the cases that need no fleet.
 """
 
@@ -17,10 +17,8 @@ _SLOTS = "select slot_name, restart_lsn from pg_replication_slots where slot_typ
 
 @pytest.fixture
 def source(postgres):
-    postgres.boreal("settings", "rds.force_ssl=1")
     yield postgres
     postgres.query("grant connect on database postgres to public")
-    postgres.boreal("settings", "--reset=rds.force_ssl")
 
 
 def test_it_continues_after_a_restart(source, account):

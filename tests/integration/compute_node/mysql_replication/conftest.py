@@ -24,7 +24,8 @@ _RESET = (
 
 @pytest.fixture(scope="package")
 def shared_server():
-    with prepared_mysql() as running:
+    """Its replicas have no certificate authority, so they connect without TLS."""
+    with prepared_mysql(require_secure_transport="0") as running:
         yield running
 
 

@@ -35,6 +35,22 @@ def as_admin(server, *statements):
         return run(session, *statements)
 
 
+@contextmanager
+def with_global(server, name, value):
+    """Within it, the server's global variable has this value."""
+    ((former,),) = as_admin(server, f"select @@global.{name}")
+    as_admin(server, f"set global {name} = {value!r}")
+    try:
+        yield
+    finally:
+        as_admin(server, f"set global {name} = {former!r}")
+
+
+def opted_out(server):
+    """Within it, the server runs as with boreal.like_aurora=0."""
+    return with_global(server, "aurora_like_aurora", 0)
+
+
 def new_channel(server):
     """The channel of a new writer's agent. Its guard replaces the last, until the test ends."""
     channel = ImportChannel(server.config)

@@ -31,7 +31,9 @@ from tests.support.waiting import until_async
 
 def deployment(config, session, channel):
     mysqld = SimpleNamespace(
-        session=session, own_session=lambda: closing(Session(sql_socket(config)))
+        started_with=(("binlog_format", "ROW"),),
+        session=session,
+        own_session=lambda: closing(Session(sql_socket(config))),
     )
     return MysqlDeployment(orders(), config, lambda: mysqld, channel)
 

@@ -7,13 +7,14 @@ transaction on another table stands for a backup, and must survive each case.
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 
 import pymysql
 import pytest
 
 from boreal.concurrency.tasks import task_group
 from compute_node.engines.mysql.replication import conflicts
-from tests.integration.compute_node.mysql_replication.servers import as_admin, replay
+from tests.integration.compute_node.mysql_replication.servers import as_admin, opted_out, replay
 from tests.support.prepared_mysql import run
 from tests.support.waiting import until, until_async
 
@@ -78,7 +79,8 @@ async def test_only_the_blocker_ends(
     monkeypatch.setattr(conflicts, "MAX_WAIT_S", 0.1)
     with replica.connect(database="d") as bystander, replica.connect(database="d") as blocker:
         run(bystander, "set autocommit = 0", harmless)
-        run(blocker, "set autocommit = 0", blocking)
+        with opted_out(replica) if "read lock" in blocking else nullcontext():  # else it is denied
+            run(blocker, "set autocommit = 0", blocking)
         await replay(change, server, replica)
         with pytest.raises(pymysql.OperationalError):
             run(blocker, "do 0")
@@ -88,16 +90,10 @@ async def test_only_the_blocker_ends(
 
 @pytest.mark.usefixtures("backup")
 @pytest.mark.parametrize(
-    ("change", "ddl_waits", "ends"),
-    [
-        ("alter table orders add k int", False, True),
-        ("alter table orders add k int", True, False),
-        ("update orders set m = 2", False, False),
-    ],
+    ("change", "ends"),
+    [("alter table orders add k int", True), ("update orders set m = 2", False)],
 )
-async def test_only_ddl_can_end_a_blocker_at_once(
-    change, ddl_waits, ends, server, replica, monkeypatch
-):
+async def test_only_ddl_can_end_a_blocker_at_once(change, ends, server, replica, monkeypatch):
     monkeypatch.setattr(conflicts, "MAX_WAIT_S", 3600.0)
     state = "select 1 from information_schema.processlist where state like '%table metadata lock'"
     live = "select id from information_schema.processlist where command <> 'Killed'"
@@ -106,7 +102,7 @@ async def test_only_ddl_can_end_a_blocker_at_once(
             run(blocker, "lock tables orders read")
             tasks.spawn(replay(change, server, replica), "replay")
             await until_async(lambda: as_admin(replica, state), "the wait")
-            await conflicts.Conflicts(agent, ddl_waits=ddl_waits).check()
+            await conflicts.Conflicts(agent).check()
             assert ((blocker.thread_id(),) not in as_admin(replica, live)) == ends
 
 

@@ -1,6 +1,6 @@
 """Goal: an import's check names the source's settings that the new cluster will not have.
 
-Method: a stock source, against the defaults of a cluster with and without `--like-aurora`.
+Method: a stock source, against the defaults of a cluster of each version.
 """
 
 from __future__ import annotations
@@ -11,19 +11,17 @@ from boreal.migration.mysql.live import LiveMysql
 from boreal.migration.source import Checked, Method
 
 
-def differing(source, version, *, like_aurora):
+def differing(source, version):
     live = LiveMysql(f"mysql://boreal_replication:secret@127.0.0.1:{source.port}", None)
     checked = Checked(source=live, method=Method.LOGICAL, findings=())
-    found = check_settings(checked, majors.ORIGINAL, version, like_aurora=like_aurora)
+    found = check_settings(checked, majors.ORIGINAL, version)
     return {each.partition("=")[0] for finding in found for each in finding.objects}
 
 
 def test_the_check_compares_with_the_new_clusters_own_defaults(source):
-    assert differing(source, "", like_aurora=False) == set()
-    assert differing(source, "", like_aurora=True) == {"sql_mode", "require_secure_transport"}
+    assert differing(source, "") == {"sql_mode", "require_secure_transport"}
     source.run("set global sql_mode = ''")
     try:
-        assert differing(source, "3.08.2", like_aurora=True) == set()
-        assert differing(source, "3.08.2", like_aurora=False) == {"sql_mode"}
+        assert differing(source, "3.08.2") == set()
     finally:
         source.run("set global sql_mode = default")

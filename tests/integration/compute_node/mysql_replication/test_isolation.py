@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.integration.compute_node.mysql_replication.servers import as_admin, replay
+from tests.integration.compute_node.mysql_replication.servers import as_admin, opted_out, replay
 from tests.support.prepared_mysql import run
 
 LEVELS = ("READ-UNCOMMITTED", "READ-COMMITTED", "REPEATABLE-READ", "SERIALIZABLE")
@@ -53,6 +53,13 @@ async def half_transfer(server, replica):
     await replay("xa rollback 'half'", server, replica)
 
 
+@pytest.fixture
+def opt_out(replica):
+    """With it, a reader's sessions get the level that they ask for."""
+    with opted_out(replica):
+        yield
+
+
 def total(instance, *statements):
     """The sum of the last column of the last statement's rows, in a new session."""
     with instance.connect(database="d") as session:
@@ -60,7 +67,10 @@ def total(instance, *statements):
 
 
 @pytest.mark.usefixtures("half_transfer")
-async def test_only_a_writer_shows_what_is_not_committed(server, replica):
+@pytest.mark.parametrize("opts_out", [False, True])
+async def test_only_a_writer_shows_what_is_not_committed(request, server, replica, opts_out):
+    if opts_out:
+        request.getfixturevalue("opt_out")
     cases = [*CHOICES, ("call report()",)]
     cases += ((f"set transaction_isolation = '{x}'", *read) for x in LEVELS for read in READS)
     assert {case: found for case in cases if (found := total(replica, *case)) != 1000} == {}
@@ -73,6 +83,7 @@ async def test_only_a_writer_shows_what_is_not_committed(server, replica):
         as_admin(replica, "set global transaction_isolation = default")
 
 
+@pytest.mark.usefixtures("opt_out")
 async def test_read_uncommitted_on_a_reader_is_read_committed(server, replica):
     await replay(BANK, server, replica)
     as_admin(replica, "stop replica")
@@ -83,6 +94,7 @@ async def test_read_uncommitted_on_a_reader_is_read_committed(server, replica):
         assert run(session, "select @@transaction_isolation") == [("READ-UNCOMMITTED",)]
 
 
+@pytest.mark.usefixtures("opt_out")
 async def test_a_reader_honours_read_committed_and_logs_once_that_aurora_would_not(server, replica):
     await replay(BANK, server, replica)
     as_admin(replica, "stop replica")

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import pytest
 
+from boreal.engines.mysql.parameters import MYSQL_SQL_MODE
 from boreal.errors import Moved
-from tests.integration.compute_node.mysql_replication.servers import as_admin, replay
+from tests.integration.compute_node.mysql_replication.servers import as_admin, replay, with_global
 from tests.support.prepared_mysql import run
 from tests.support.waiting import until_async
 
@@ -128,6 +129,13 @@ REPLAYED = {
         set password for u = 'p'; drop user u, r; flush privileges; analyze table x;
         create table y select * from x; rename table y to z; insert x values ('cy', 0)""",
 }
+
+
+@pytest.fixture(autouse=True)
+def _strict_writer(server):
+    """The cases leave a strict mode for a lenient one. The reader keeps the empty default."""
+    with with_global(server, "sql_mode", MYSQL_SQL_MODE):
+        yield
 
 
 @pytest.mark.parametrize("case", REPLAYED)

@@ -12,10 +12,12 @@ from datetime import datetime
 import pymysql
 import pytest
 
+from boreal.engines.mysql.tool_comment import TOOL_COMMENT
 from compute_node.config import ADMIN
 from compute_node.engines.mysql.server import rds_objects
 from compute_node.iam_auth import TokenServer, checker
 from compute_node.login_service import LoginService
+from tests.integration.compute_node.mysql_replication.servers import opted_out
 from tests.support.prepared_mysql import run
 from tests.unit.shared.test_iam_token import ADDRESS, made
 
@@ -183,19 +185,10 @@ def test_whoever_may_execute_rds_kill_ends_the_masters_session_and_not_the_agent
             run(master, "do 0")
 
 
-def test_set_user_id_stands_for_its_two_successors(master):
-    held = "select priv from mysql.global_grants where user = 'deployer' order by 1"
-    run(master, "create user deployer", "grant process, set_user_id on *.* to deployer;")
-    assert run(master, held) == [("ALLOW_NONEXISTENT_DEFINER",), ("SET_ANY_DEFINER",)]
-    assert run(master, "revoke process, set_user_id on *.* from deployer", held) == []
-    run(master, "create role set_user_id", "grant set_user_id to deployer")
-    run(master, "drop user deployer, set_user_id")
-
-
-def _add_missing(server, *, like_aurora):
+def _add_missing(server):
     async def add():
         with server.own_session() as session:
-            await rds_objects.add_missing(session, like_aurora=like_aurora)
+            await rds_objects.add_missing(session)
 
     asyncio.run(add())
 
@@ -203,24 +196,21 @@ def _add_missing(server, *, like_aurora):
 def test_a_writer_adds_auroras_procedures_once(server, master):
     with server.admin() as admin:
         run(admin, "drop procedure mysql.rds_rotate_slow_log", "create user boreal_blue_green")
-        _add_missing(server, like_aurora=False)
+        _add_missing(server)
         with pytest.raises(pymysql.Error, match="does not exist"):
             run(master, "call mysql.rds_rotate_slow_log")
         run(admin, "drop user boreal_blue_green")
-    _add_missing(server, like_aurora=False)
-    executed = run(master, "select @@gtid_executed")
+    _add_missing(server)
+    executed = run(master, f"{TOOL_COMMENT} select @@gtid_executed")
     run(master, "call mysql.rds_rotate_slow_log", "call mysql.rds_rotate_general_log")
-    _add_missing(server, like_aurora=False)
-    assert run(master, "select @@gtid_executed") == executed
+    _add_missing(server)
+    assert run(master, f"{TOOL_COMMENT} select @@gtid_executed") == executed
 
 
-def test_the_name_rdsadmin_is_taken_only_with_the_switch(server, master):
-    _add_missing(server, like_aurora=False)
-    run(master, "create user rdsadmin@localhost", "drop user rdsadmin@localhost")
-    _add_missing(server, like_aurora=True)
+def test_the_name_rdsadmin_is_taken(server, master):
+    _add_missing(server)
     accounts = "select host, account_locked from mysql.user where user = 'rdsadmin'"
     assert run(master, accounts) == [("localhost", "Y")]
-    run(master, "drop user rdsadmin@localhost")
 
 
 def test_the_master_user_sets_anothers_password(server, master):
@@ -239,7 +229,14 @@ def test_clients_leave_connections_for_the_agent(server):
             stack.enter_context(server.admin())
 
 
-def test_a_default_dump_is_reloaded_with_triggers_routines_and_views(server, master):
+@pytest.fixture
+def opt_out(server):
+    with opted_out(server):
+        yield
+
+
+@pytest.mark.usefixtures("opt_out")
+def test_with_the_opt_out_a_default_dump_is_reloaded_with_its_programs(server, master):
     run(
         master,
         "create table t (a int primary key, b int)",
@@ -254,10 +251,10 @@ def test_a_default_dump_is_reloaded_with_triggers_routines_and_views(server, mas
     assert "GTID_PURGED" in dump.stdout
     assert server.client("mysqldump", "--single-transaction", "app").returncode == 0
     run(master, "drop database app", "create database app", "use app")
-    ((before,),) = run(master, "select @@gtid_executed")
+    ((before,),) = run(master, f"{TOOL_COMMENT} select @@gtid_executed")
     loaded = server.client("mysql", "app", script=dump.stdout)
     assert loaded.returncode == 0, loaded.stderr
-    assert run(master, "select @@gtid_executed, @@gtid_purged") != [(before, "")]
+    assert run(master, f"{TOOL_COMMENT} select @@gtid_executed, @@gtid_purged") != [(before, "")]
     assert run(master, "insert into t (a) values (3)", "select * from v") == [(12,)]
 
 

@@ -1,4 +1,4 @@
-"""Goal: with `--like-aurora` users have the binlog that their settings would give them on Aurora.
+"""Goal: users have the binlog that their settings would give them on Aurora.
 
 Method: SQL, the dump commands and mysqldump against one server, restarted for each group of tests.
 """
@@ -15,6 +15,7 @@ import pytest
 from pymysql.constants import COMMAND
 
 from boreal.engines.mysql.tool_comment import TOOL_COMMENT
+from boreal.model import like_aurora
 from compute_node.engines.mysql.server.user_settings import UserSettings
 from tests.support.prepared_mysql import run
 
@@ -24,9 +25,9 @@ _NON_BLOCKING = 1
 
 
 @contextmanager
-def _like_aurora(server, *, writer=True, **chosen):
+def _started(server, *, writer=True, **chosen):
     before = server.config
-    server.config = replace(before, like_aurora=True, aurora_version="3.08.2")
+    server.config = replace(before, aurora_version="3.08.2")
     settings = UserSettings(server.config)
     settings.take(chosen)
     try:
@@ -72,11 +73,12 @@ def _variables(session, *names):
     return [shown.get(name) for name in names]
 
 
-def test_without_the_switch_all_is_accepted_and_logged(server, master):
-    assert run(master, "select @@log_bin, @@gtid_mode") == [(1, "ON")]
-    assert run(master, "show binary logs")
-    run(master, "flush tables with read lock", "unlock tables", "SET @@SESSION.SQL_LOG_BIN= 0")
-    _dump(server)
+def test_with_the_opt_out_all_is_accepted_and_logged(server):
+    with _started(server, **{like_aurora.SETTING: "0"}), server.connect() as master:
+        assert run(master, "select @@log_bin, @@gtid_mode") == [(0, "OFF_PERMISSIVE")]
+        assert run(master, "show binary logs")
+        run(master, "flush tables with read lock", "unlock tables", "SET @@SESSION.SQL_LOG_BIN= 0")
+        _dump(server)
     log = (server.config.data_dir / "mysqld.log").read_text()
     for rule in ("binary_logs", "binlog_dump", "global_read_lock", "dump_settings"):
         assert log.count(f"Aurora would refuse this ({rule})") == 1
@@ -84,13 +86,13 @@ def test_without_the_switch_all_is_accepted_and_logged(server, master):
 
 @pytest.fixture(scope="class")
 def defaults(server):
-    with _like_aurora(server):
+    with _started(server):
         yield
 
 
 @pytest.fixture(scope="class")
 def settings(server):
-    with _like_aurora(server, binlog_format="row") as settings:
+    with _started(server, binlog_format="row") as settings:
         yield settings
 
 
@@ -191,7 +193,7 @@ class TestWithRowFormat:
 
 
 def test_mixed_format_is_shown_and_serves_no_client(server):
-    with _like_aurora(server, binlog_format="MIXED", gtid_mode="ON"), server.connect() as master:
+    with _started(server, binlog_format="MIXED", gtid_mode="ON"), server.connect() as master:
         question = "select @@binlog_format, @@global.binlog_format, @@gtid_executed <> ''"
         assert run(master, question) == [("MIXED", "MIXED", 1)]
         with pytest.raises(pymysql.Error, match="Set binlog_format to ROW"):
@@ -199,6 +201,6 @@ def test_mixed_format_is_shown_and_serves_no_client(server):
 
 
 def test_a_reader_has_no_binlog(server):
-    with _like_aurora(server, writer=False, binlog_format="ROW"), server.connect() as master:
+    with _started(server, writer=False, binlog_format="ROW"), server.connect() as master:
         assert run(master, "select @@log_bin") == [(0,)]
         assert _error(master, "show binary logs") == 1381

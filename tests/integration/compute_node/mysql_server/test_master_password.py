@@ -6,6 +6,7 @@ Method: `adopt` runs on a real server, as at each start of a writer. Logins show
 import pymysql
 import pytest
 
+from boreal.engines.mysql.tool_comment import TOOL_COMMENT
 from boreal.security.salted_password import salted
 from compute_node.config import ADMIN, MASTER
 from compute_node.engines.mysql.server.master_password import adopt
@@ -29,7 +30,7 @@ async def admin(server):
 
 def gtids(server, password):
     with server.connect(password=password) as session:
-        return run(session, "select @@gtid_executed")
+        return run(session, f"{TOOL_COMMENT} select @@gtid_executed")
 
 
 async def test_another_fleets_passwords_are_replaced_once(server, admin):

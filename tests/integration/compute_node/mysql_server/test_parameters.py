@@ -1,4 +1,4 @@
-"""Goal: every modifiable parameter, and every default of a mode and version, is in force.
+"""Goal: every modifiable parameter, and every default of a version, is in force.
 
 Method: a real server starts with the settings, and its variables are compared with them.
 """
@@ -10,6 +10,7 @@ from dataclasses import replace
 import pytest
 
 from boreal.engines.mysql import system_time_zone
+from boreal.engines.mysql.defaults import defaults_of
 from boreal.engines.mysql.parameters import OF_THE_AGENT, OF_THE_PLUGIN, PARAMETERS
 from boreal.model.capacity import CapacityRange
 from boreal.model.instance_class import size_of_class
@@ -25,6 +26,7 @@ _TESTED_ELSEWHERE = {
     "read_only",
     "lower_case_table_names",
 }
+_DEFAULTS = defaults_of("")
 _CHOSEN = {
     "authentication_policy": "*:mysql_native_password",
     "block_encryption_mode": "aes-256-cbc",
@@ -61,7 +63,7 @@ _CONSUMER = "performance_schema_consumer_"
 
 def _other_value(parameter):
     """A valid value that is not the default."""
-    default, (low, high) = parameter.default, parameter.bounds
+    default, (low, high) = _DEFAULTS.get(parameter.name, parameter.default), parameter.bounds
     if parameter.kind == "boolean":
         return "0" if default == "1" else "1"
     if parameter.choices:
@@ -132,19 +134,18 @@ def _options(server, chosen=(), capacity=None, **changes):
     return dict(settings.options())
 
 
-def test_only_version_84_with_the_switch_requires_tls(server):
+def test_only_version_84_requires_tls(server):
     name = "require_secure_transport"
-    assert _options(server, like_aurora=True)[name] == "1"
-    assert _options(server, {name: "OFF"}, like_aurora=True)[name] == "0"
-    assert name not in _options(server)
-    assert name not in _options(server, like_aurora=True, aurora_version="3.08.2")
-    assert name not in _options(server, like_aurora=True, tls_dir=None)
+    assert _options(server)[name] == "1"
+    assert _options(server, {name: "OFF"})[name] == "0"
+    assert name not in _options(server, aurora_version="3.08.2")
+    assert name not in _options(server, tls_dir=None)
 
 
 def test_max_connections_is_that_of_awss_tables(server, tmp_path):
     def limit(size, capacity=None):
         write_size(tmp_path, size)
-        return int(_options(server, (), capacity, like_aurora=True, data_dir=tmp_path)[name])
+        return int(_options(server, (), capacity, data_dir=tmp_path)[name])
 
     name, tiny = "max_connections", Size(cpus=1, memory_mib=256)
     classes = {"t4g.medium": 90, "t4g.large": 135, "r6g.large": 1000, "r6g.12xlarge": 6000}

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import random
 from contextlib import suppress
-from dataclasses import replace
 from datetime import UTC, datetime
 
 import pymysql
@@ -21,6 +20,7 @@ from pymysql.constants import CLIENT
 from compute_node.engines.mysql import plugin
 from compute_node.global_status import write_global_status
 from compute_node.replica_status import replica_status, write_rows
+from tests.integration.compute_node.mysql_replication.servers import opted_out
 from tests.integration.compute_node.test_replica_status import (
     NOW,
     READER,
@@ -47,6 +47,7 @@ def test_the_variables_and_the_version(master):
     assert run(master, question) == [("8.4.7", "8.4.7", "db-2", 0)]
     shown = run(master, "show variables like 'aurora%'")
     assert [name for name, _ in shown] == [
+        "aurora_like_aurora",
         "aurora_log_bin_trust_function_creators",
         "aurora_millicores",
         "aurora_parallel_query",
@@ -57,20 +58,6 @@ def test_the_variables_and_the_version(master):
         "aurora_use_key_prefetch",
         "aurora_version",
     ]
-
-
-@pytest.mark.parametrize(
-    ("removed", "present"),
-    [
-        ("SHOW MASTER STATUS", "show binary log status"),
-        ("show /* mine */ master logs;", "show binary logs"),
-        ("show slave hosts", "show replicas"),
-    ],
-)
-def test_statements_of_version_3_work(master, removed, present):
-    assert run(master, removed) == run(master, present)
-    with pytest.raises(pymysql.ProgrammingError, match="syntax"):
-        run(master, f"{removed.rstrip(';')} now")
 
 
 def test_the_volume_has_six_disks_and_nodes(master):
@@ -93,27 +80,17 @@ def test_aws_drivers_find_their_instance_by_its_host(server, master):
 
 
 def test_a_reader_says_so_and_refuses_writes(server):
+    flags = "select @@read_only, @@super_read_only"
     try:
         server.start(writer=False)
-        with server.connect(database="boreal") as session:
+        with server.connect(database="boreal") as session, server.admin() as agent:
             assert run(session, "select @@innodb_read_only") == [(1,)]
+            # The agent computes read_only from the flags, so a false 0 would allow writes.
+            assert (run(session, flags), run(agent, flags)) == ([(0, 0)], [(1, 1)])
             for statement in ("create table t (a int)", "create user u", "xa commit 'x'"):
                 with pytest.raises(pymysql.OperationalError, match="read-only"):
                     run(session, statement)
     finally:
-        server.start()
-
-
-def test_like_aurora_the_agent_still_sees_a_readers_true_flags(server):
-    """It computes `read_only` from them, so a false 0 would make the reader writable."""
-    config, flags = server.config, "select @@read_only, @@super_read_only"
-    try:
-        server.config = replace(config, like_aurora=True)
-        server.start(writer=False)
-        with server.connect() as client, server.admin() as agent:
-            assert (run(client, flags), run(agent, flags)) == ([(0, 0)], [(1, 1)])
-    finally:
-        server.config = config
         server.start()
 
 
@@ -228,7 +205,11 @@ def test_a_backslash_within_a_character_is_no_escape(server):
 
 
 def test_several_statements_in_one_request(server):
-    with server.connect(client_flag=CLIENT.MULTI_STATEMENTS) as session, session.cursor() as cursor:
+    with (
+        opted_out(server),  # the plugin then rewrites the first statement, too
+        server.connect(client_flag=CLIENT.MULTI_STATEMENTS) as session,
+        session.cursor() as cursor,
+    ):
         last = f"select server_id from {TABLE}"
         cursor.execute(f"SET @@SESSION.SQL_LOG_BIN= 0; select @@sql_log_bin; {last}")
         cursor.nextset()
@@ -263,7 +244,7 @@ def test_several_statements_in_one_request(server):
     ],
 )
 def test_what_the_volume_cannot_store_is_refused_by_name(master, statement, cause):
-    run(master, "create table t (a int)")
+    run(master, "set sql_mode = 'NO_ENGINE_SUBSTITUTION'", "create table t (a int)")
     run(master, "create procedure p() begin do 0; alter table t key_block_size = 4; end")
     with pytest.raises(pymysql.Error, match=cause):
         run(master, statement)
@@ -281,9 +262,17 @@ def test_those_words_may_be_names_and_harmless_values(master):
     assert run(master, "show tables") == [("t",), ("u",)]
 
 
+def test_by_default_a_table_of_a_disabled_engine_gets_innodb(master):
+    run(master, "create table a (x int) engine = MyISAM", "create table b (x int)")
+    run(master, "alter table b engine = memory")
+    for table in "ab":
+        assert "ENGINE=InnoDB" in run(master, f"show create table {table}")[0][1]
+
+
 def test_a_temporary_table_of_a_disabled_engine_gets_innodb(master):
     run(
         master,
+        "set sql_mode = 'NO_ENGINE_SUBSTITUTION'",
         "create temporary table a (x int) engine = MyISAM",
         "create procedure p() begin do 0; create temporary table b (x int) engine=memory; end",
         "call p()",

@@ -10,6 +10,7 @@ import pytest
 from compute_node.config import MASTER
 from compute_node.engines.mysql.server.sampler import sampling
 from compute_node.engines.mysql.server.user_settings import UserSettings
+from tests.integration.compute_node.mysql_replication.servers import opted_out
 from tests.support.compute_node.samples import Samples, in_background
 from tests.support.prepared_mysql import run
 
@@ -146,7 +147,8 @@ async def test_sampling_begins_when_clients_have_all_their_connections(server, m
 
 @pytest.mark.long
 async def test_sampling_begins_under_a_global_read_lock(server, master, running):
-    run(master, "flush tables with read lock")
+    with opted_out(server):  # else the lock is denied
+        run(master, "flush tables with read lock")
     async with sampled(server) as samples:
         with running(["create table t (v int)"]):
             await samples.showing({METADATA_LOCK: 1})

@@ -13,6 +13,7 @@ import pytest
 
 from aws_api.engines.no_effect import FIXED_IN_MYSQL
 from boreal.engines.formulas import is_formula
+from boreal.engines.mysql.defaults import defaults_of
 from boreal.engines.mysql.parameters import OF_THE_AGENT, OF_THE_PLUGIN, PARAMETERS
 from boreal.errors import BadUsage
 from boreal.model import name_case
@@ -46,13 +47,15 @@ def shown(server, *names):
 def test_the_defaults_are_the_servers(server):
     exempt = _SIZED_BY_THE_SERVER | _SPELLED_DIFFERENTLY
     others = OF_THE_AGENT | OF_THE_PLUGIN
+    auroras = defaults_of("") | {"sql_mode": ""}  # RDS writes the empty list as 0
     variables = {
         name: each for name, each in PARAMETERS.items() if each.is_variable and name not in others
     }
     for each, value in zip(variables.values(), shown(server, *variables), strict=True):
-        is_computed = each.default == "default" or (each.kind == "integer" and not each.default)
-        if not (is_computed or is_formula(each.default) or each.name in exempt):
-            assert str(value).removesuffix(".0") == each.default, each.name
+        default = auroras.get(each.name, each.default)
+        is_computed = default == "default" or (each.kind == "integer" and not default)
+        if not (is_computed or is_formula(default) or each.name in exempt):
+            assert str(value).removesuffix(".0") == default, each.name
 
 
 def test_the_values_that_groups_accept_are_in_force(server):
@@ -93,14 +96,15 @@ async def test_dynamic_settings_apply_and_reset(server, settings):
     chosen = {
         "time_zone": "Asia/Tokyo",
         "character_set_server": "latin1",
-        "sql_mode": "0",
+        "sql_mode": "ANSI_QUOTES",
         "long_query_time": "0.5",
         "init_connect": "set @a = '\\'; %s'",
     }
     before = shown(server, *chosen, "collation_server", "optimizer_switch")
     settings.take({**chosen, "optimizer_switch": "index_merge=off"})
     await settings._apply(server)
-    assert shown(server, *chosen) == ("Asia/Tokyo", "latin1", "", 0.5, chosen["init_connect"])
+    expected = ("Asia/Tokyo", "latin1", "ANSI_QUOTES", 0.5, chosen["init_connect"])
+    assert shown(server, *chosen) == expected
     assert shown(server, "optimizer_switch")[0].startswith("index_merge=off,")
     settings.take({"optimizer_switch": "mrr=on"})
     await settings._apply(server)
@@ -134,6 +138,9 @@ async def test_a_static_setting_awaits_a_restart(server, settings):
 
 
 async def test_tls_can_be_required_where_there_is_tls(server, settings):
+    settings.take({"require_secure_transport": "OFF"})
+    await settings._apply(server)
+    server.connect(ssl_disabled=True).close()
     required = {"require_secure_transport": "ON"}
     settings.take(required)
     await settings._apply(server)
@@ -168,13 +175,13 @@ def test_the_instance_size_decides_the_defaults(server, tmp_path):
     assert options["innodb_buffer_pool_size"] == str(64 * 2**20)
     write_size(tmp_path, Size(cpus=2, memory_mib=16_384))
     options = dict(UserSettings(replace(server.config, data_dir=tmp_path)).options())
-    assert options["max_connections"] == "1365"
+    assert options["max_connections"] == "1000"
 
 
 def test_the_maximum_capacity_decides_the_defaults(server):
     settings = UserSettings(server.config)  # without a size file, as in a container
     settings.take({"innodb_buffer_pool_size": "256M"}, CapacityRange(min_acu=0.5, max_acu=8))
-    assert dict(settings.options())["max_connections"] == "1365"
+    assert dict(settings.options())["max_connections"] == "1000"
     assert settings.pool_bytes == 256 * 2**20
     assert dict(settings.overrides())["innodb_buffer_pool_size"] == str(128 * 2**20)
 

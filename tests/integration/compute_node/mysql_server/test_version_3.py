@@ -1,6 +1,6 @@
-"""Goal: a cluster of Aurora's version 3 has MySQL 8.0's SQL, and with --like-aurora not 8.4's.
+"""Goal: a cluster of Aurora's version 3 has MySQL 8.0's SQL, and not 8.4's.
 
-Method: SQL against a server with the plugin, which is restarted for each version and mode.
+Method: SQL against a server with the plugin, which is restarted for each version.
 """
 
 from __future__ import annotations
@@ -13,17 +13,19 @@ import pytest
 from pymysql.constants import CLIENT
 
 from boreal.engines.differences.mysql_statements import REFUSALS
+from boreal.engines.mysql.tool_comment import TOOL_COMMENT
 from boreal.migration.mysql.accounts import Accounts
 from boreal.migration.mysql.address import parse
 from boreal.migration.mysql.definition_reader import DefinitionReader
 from boreal.migration.mysql.load import load_dump
-from boreal.migration.mysql.session import target_session
+from boreal.migration.mysql.session import SqlFailed, target_session
 from boreal.migration.source import Target
 from boreal.operations.reporter import Silent
 from compute_node.config import MASTER
 from tests.support.prepared_mysql import PASSWORD, run
 
 WORDS = "create table words (manual int, parallel int, qualify int, tablesample int)"
+_BINLOG = (("binlog_format", "ROW"), ("log_bin_trust_function_creators", "1"))
 VERSIONS = "select version(), @@version, aurora_version(), @@aurora_version"
 
 
@@ -67,22 +69,21 @@ def target_of(server):
 
 
 def test_version_84_has_none_of_it(master):
+    assert run(master, VERSIONS) == [("8.4.7",) * 4]
+    for statement in ("show master status", "show master logs", "show slave hosts"):
+        assert error_of(master, statement) == 1064
+    run(master, "show binary log status")
     assert error_of(master, WORDS) == error_of(master, "show slave status") == 1064
     assert error_of(master, "select @@have_ssl") == 1193
     assert run(master, "show variables like '%have_ssl'") == []
 
 
-class TestWithoutTheSwitch:
+class TestVersion3:
     @pytest.fixture(scope="class", autouse=True)
     @classmethod
     def _version_3(cls, server):
-        with restarted(server, aurora_version="3.08.2"):
+        with restarted(server, aurora_version="3.08.2", settings=_BINLOG):
             yield
-
-    def test_the_versions_are_the_servers(self, server, master):
-        own = server.binaries.version
-        assert run(master, VERSIONS) == [(own, own, "8.4.7", "8.4.7")]
-        assert run(master, "select 1 /*!80200 + 1 */") == [(2,)]
 
     @pytest.mark.parametrize(
         "statement",
@@ -99,6 +100,27 @@ class TestWithoutTheSwitch:
         assert columns[:2] == ["Slave_IO_State", "Master_Host"]
         assert {"Seconds_Behind_Master", "Replicate_Do_DB", "Get_master_public_key"} < {*columns}
         assert columns_of(master, "show replica status")[0] == "Replica_IO_State"
+
+    @pytest.mark.parametrize(
+        ("removed", "present"),
+        [
+            ("SHOW MASTER STATUS", "show binary log status"),
+            ("show /* mine */ master logs;", "show binary logs"),
+            ("show slave hosts", "show replicas"),
+        ],
+    )
+    def test_a_removed_statement_gives_its_successors_rows(self, master, removed, present):
+        assert run(master, removed) == run(master, f"{TOOL_COMMENT} {present}")
+        with pytest.raises(pymysql.ProgrammingError, match="syntax"):
+            run(master, f"{removed.rstrip(';')} now")
+
+    def test_set_user_id_stands_for_its_two_successors(self, master):
+        held = "select priv from mysql.global_grants where user = 'deployer' order by 1"
+        run(master, "create user deployer", "grant process, set_user_id on *.* to deployer;")
+        assert run(master, held) == [("ALLOW_NONEXISTENT_DEFINER",), ("SET_ANY_DEFINER",)]
+        assert run(master, "revoke process, set_user_id on *.* from deployer", held) == []
+        run(master, "create role set_user_id", "grant set_user_id to deployer")
+        run(master, "drop user deployer, set_user_id")
 
     def test_it_works_when_prepared_and_at_the_end_of_a_request(self, server, master):
         run(master, "prepare status from 'show slave status'")
@@ -162,14 +184,6 @@ class TestWithoutTheSwitch:
         assert shown == [("have_openssl", "YES"), ("have_ssl", "YES")]
         assert run(master, "show variables like 'boreal%'") == []
 
-
-class TestWithTheSwitch:
-    @pytest.fixture(scope="class", autouse=True)
-    @classmethod
-    def _version_3(cls, server):
-        with restarted(server, aurora_version="3.08.2", like_aurora=True):
-            yield
-
     def test_clients_see_the_requested_version(self, master):
         assert run(master, VERSIONS) == [("8.0.39", "8.0.39", "3.08.2", "3.08.2")]
         assert master.get_server_info() == "8.0.39"
@@ -221,6 +235,12 @@ class TestWithTheSwitch:
         load_dump([b"create table app.t (a int);\n"], target_of(server), Silent(), is_script=True)
         assert run(master, "show tables") == [("t",)]
 
+    def test_an_imported_script_cuts_no_value(self, server, master):
+        script = b"create table app.t (a char(2)); insert into app.t values ('abc');\n"
+        with pytest.raises(SqlFailed, match="too long"):
+            load_dump([script], target_of(server), Silent(), is_script=True)
+        assert run(master, "select @@global.sql_mode, count(*) from t") == [("", 0)]
+
     def test_an_import_creates_a_sources_tables(self, server, master):
         run(master, "create table t (a int)")
         target = target_of(server)
@@ -241,10 +261,3 @@ class TestWithTheSwitch:
             accounts.grant(session, Silent())
         assert "FLUSH_PRIVILEGES" in str(run(master, "show grants for imported"))
         run(master, "drop user imported")
-
-
-def test_version_84_with_the_switch_refuses_the_statements_of_80(server):
-    with restarted(server, like_aurora=True), server.connect() as session:
-        assert run(session, VERSIONS) == [("8.4.7",) * 4]
-        assert error_of(session, "show master status") == 1064
-        run(session, "show binary log status")
