@@ -9,11 +9,13 @@ import itertools
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
+import psycopg
 import pytest
 
 from boreal.engines import MYSQL, POSTGRES
 from boreal.model.regions import RPO_SETTING
 from boreal.names import REPLICATOR
+from compute_node.config import ADMIN
 from tests.e2e.mysql.cluster import rows
 from tests.e2e.regions.test_global_endpoint import global_sessions_move
 from tests.e2e.roles import await_answer, settled
@@ -49,7 +51,9 @@ def test_both_regions_show_the_status_and_a_far_snapshot_holds_vacuum_back(east,
         ((xmin,),) = far.execute("select pg_snapshot_xmin(pg_current_snapshot())::text").fetchall()
         told = f"""select 1 from pg_replication_slots, aurora_global_db_status()
             where xmin::text::int8 <= {xmin} and feedback_xmin between 1 and {xmin}"""
-        until(lambda: east.query(told), "the feedback")
+        address = east.admin_address(east.writer_name())  # clients do not see Boreal's slot
+        with psycopg.connect(**address, user=ADMIN, dbname="postgres", autocommit=True) as admin:
+            until(lambda: admin.execute(told).fetchall(), "the feedback")
         east.query("delete from held")
         east.query("vacuum (truncate off) held")
         east.query("create table vacuumed ()")

@@ -48,7 +48,8 @@ def postgres_cluster(fleet):
 @pytest.fixture(scope="package")
 def mysql_cluster(fleet):
     options = ("--engine=mysql", "--pause-after=never", *required_settings(MYSQL))
-    with created(fleet, "binlog-source", *options) as cluster:
+    triggers = "--setting=log_bin_trust_function_creators=1"
+    with created(fleet, "binlog-source", *options, triggers) as cluster:
         yield cluster
 
 
