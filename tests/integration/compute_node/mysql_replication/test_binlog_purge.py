@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from contextlib import aclosing
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pymysql
@@ -19,7 +20,11 @@ from boreal.system.wall_clock import SettledClock
 from compute_node.engines.mysql.replication.binlog_purge import BinlogPurger
 from compute_node.engines.mysql.replication.integrations import grant
 from compute_node.engines.mysql.server.accounts import REPLICATION
-from tests.integration.compute_node.mysql_replication.servers import as_admin, restart_as_clone
+from tests.integration.compute_node.mysql_replication.servers import (
+    as_admin,
+    restart_as_clone,
+    with_global,
+)
 from tests.support.prepared_mysql import run
 from warehouse.errors import PositionLost
 from warehouse.interfaces import Access
@@ -60,12 +65,16 @@ def stream_of(server, volume):
 
 
 @pytest.fixture
-async def stream(server):
+async def stream(server, monkeypatch):
+    metadata = ("binlog_row_metadata", "FULL")
+    settings = (*server.config.settings, metadata)  # for the restarts
+    monkeypatch.setattr(server, "config", replace(server.config, settings=settings))
     as_admin(server, f"alter user {REPLICATION} identified by 'secret' account unlock")
     with server.own_session() as server.session:
         await grant(server)
     made = stream_of(server, "vol-1")
-    yield made
+    with with_global(server, *metadata):
+        yield made
     await made.drop()
 
 

@@ -89,21 +89,22 @@ async def test_only_the_blocker_ends(
 
 
 @pytest.mark.usefixtures("backup")
-@pytest.mark.parametrize(
-    ("change", "ends"),
-    [("alter table orders add k int", True), ("update orders set m = 2", False)],
-)
-async def test_only_ddl_can_end_a_blocker_at_once(change, ends, server, replica, monkeypatch):
+async def test_only_ddl_can_end_a_blocker_at_once(server, replica, monkeypatch):
     monkeypatch.setattr(conflicts, "MAX_WAIT_S", 3600.0)
     state = "select 1 from information_schema.processlist where state like '%table metadata lock'"
     live = "select id from information_schema.processlist where command <> 'Killed'"
+    with replica.connect(database="d") as blocker:
+        run(blocker, "lock tables orders read")
+        await replay("alter table orders add k int", server, replica)
+        assert (blocker.thread_id(),) not in as_admin(replica, live)
+    as_admin(replica, "stop replica")
     async with task_group() as tasks:
         with replica.connect(database="d") as blocker, replica.own_session() as agent:
             run(blocker, "lock tables orders read")
-            tasks.spawn(replay(change, server, replica), "replay")
+            tasks.spawn(replay("update orders set m = 2", server, replica), "replay")
             await until_async(lambda: as_admin(replica, state), "the wait")
             await conflicts.Conflicts(agent).check()
-            assert ((blocker.thread_id(),) not in as_admin(replica, live)) == ends
+            assert (blocker.thread_id(),) in as_admin(replica, live)
 
 
 async def test_a_query_ends_only_after_a_flush_on_the_reader(server, replica, backup, monkeypatch):

@@ -80,6 +80,7 @@ def test_a_scan_admits_reads_and_holds_back_writes(server, master, script):
 
 @pytest.mark.usefixtures("table")
 def test_lock_none_gets_a_warning_for_a_scan(master):
+    run(master, "set sql_mode = 'STRICT_TRANS_TABLES'")  # else NOT NULL needs a copy
     for change in (
         "force",
         "row_format = compact",

@@ -22,6 +22,7 @@ from boreal.migration.mysql.session import SqlFailed, target_session
 from boreal.migration.source import Target
 from boreal.operations.reporter import Silent
 from compute_node.config import MASTER
+from tests.integration.compute_node.mysql_replication.servers import opted_out
 from tests.support.prepared_mysql import PASSWORD, run
 
 WORDS = "create table words (manual int, parallel int, qualify int, tablesample int)"
@@ -147,13 +148,14 @@ class TestVersion3:
         for statement in ("stop slave", "reset master", "purge master logs before now()"):
             assert error_of(master, statement) == 1227
 
-    def test_the_new_reserved_words_are_identifiers(self, master):
+    def test_the_new_reserved_words_are_identifiers(self, server, master):
         run(master, WORDS, "insert into words (manual, qualify) values (1, 2)")
         run(master, "create procedure p(parallel int) select manual + parallel qualify from words")
         assert run(master, "call p(2)") == [(3,)]
         assert columns_of(master, "call p(2)") == ["qualify"]
         run(master, "lock tables words low_priority write", "unlock tables")
-        analyzed = run(master, "analyze table words update histogram on manual manual update")
+        with opted_out(server):  # 8.4 added MANUAL UPDATE
+            analyzed = run(master, "analyze table words update histogram on manual manual update")
         assert analyzed[0][2] == "status"
 
     @pytest.mark.usefixtures("master")
@@ -161,9 +163,10 @@ class TestVersion3:
         (tmp_path / "row").write_text("7\n")
         load = f"load data local infile '{tmp_path / 'row'}' into table loaded (a)"
         with server.connect(database="app", local_infile=True) as session:
-            run(session, "create table loaded (a int, parallel int)", f"{load} parallel = 2")
-            run(session, f"{load} set parallel = 3", f"{load} set parallel = 4 parallel = 2")
-            assert run(session, "select * from loaded") == [(7, None), (7, 3), (7, 4)]
+            run(session, "create table loaded (a int, parallel int)", f"{load} set parallel = 3")
+            with opted_out(server):  # 8.4 added the clause
+                run(session, f"{load} parallel = 2", f"{load} set parallel = 4 parallel = 2")
+            assert run(session, "select * from loaded") == [(7, 3), (7, None), (7, 4)]
 
     def test_load_data_keeps_that_name_in_a_subquery(self, server, master, tmp_path):
         (tmp_path / "row").write_text("7\n")
