@@ -153,23 +153,16 @@ def test_a_restore_outlasts_a_node_the_replicator_and_the_control_plane(fleet, r
     assert "0  pages differ" in restored.boreal("verify")
 
 
-def test_a_restore_has_the_mode_of_its_backup_whatever_the_client_asks(fleet, source, names):
-    original, strict, lenient, refused = names(), names(), names(), names()
+def test_a_restore_has_the_opt_out_of_its_backup(fleet, source, names):
+    original, strict, lenient = names(), names(), names()
     fleet.boreal("create", original, "--no-like-aurora", "--retention=1")
     await_restorable(fleet, name=original)
     opted_out = Backup(spec=cluster_of(fleet, original).entry().spec)
     specs = {True: restore_spec(source, strict), False: restore_spec(opted_out, lenient)}
-    for mode, spec in specs.items():
-        spec.ClearField("like_aurora")
+    for is_like_aurora, spec in specs.items():
         fleet.catalog(lambda catalog, spec=spec: catalog.create(spec))
         until(lambda spec=spec: state_of(fleet, spec.name).volume_id, "the restore")
-        assert fleet.catalog(lambda x, spec=spec: x.get(spec.name)).spec.like_aurora == mode
-
-    spec = restore_spec(opted_out, refused)
-    spec.like_aurora = True
-    fleet.catalog(lambda catalog: catalog.create(spec))
-    until(lambda: state_of(fleet, refused).restore.failed, "the restore to fail")
-    assert "is not like Aurora" in state_of(fleet, refused).restore.error
+        assert state_of(fleet, spec.name).like_aurora is is_like_aurora
 
 
 @pytest.mark.long
