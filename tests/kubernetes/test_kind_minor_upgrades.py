@@ -28,5 +28,5 @@ def test_mysql_moves_to_another_build_and_back(dsn):
         with kind.ledger(shop) as client:
             for version in (OLDER_MYSQL, mysql.BUNDLED_VERSION):
                 kind.boreal("upgrade", "--cluster=shop", f"--to={version}", "--allow-downgrade")
-                assert kind.query(shop, "select version()") == [(version,)]
+                assert kind.query(shop, "select @@innodb_version") == [(version,)]
         print(f"longest write stall {client.longest_stall_s():.1f} s")

@@ -34,7 +34,7 @@ def test_there_and_back():
             assert ledger.violations() == []
             shop.await_replay()
             for dsn in map(shop.dsn_of, shop.instances):
-                assert shop.query("select version()", dsn) == [(version,)]
+                assert shop.query("select @@innodb_version", dsn) == [(version,)]
                 assert shop.gtids(dsn) == shop.gtids()
         shop.boreal("verify")
 
@@ -50,7 +50,7 @@ def test_the_system_tables_are_upgraded_after_a_crash():
             shop.run("create table kept (n int primary key)", "insert into kept values (1)")
             kill_all(shop.directory)
         shop.up("--mysql=bundled")
-        assert shop.query("select n, version() from kept") == [(1, BUNDLED_VERSION)]
+        assert shop.query("select n, @@innodb_version from kept") == [(1, BUNDLED_VERSION)]
         shop.boreal("restart", "db-1")  # the function tells the state at the server's start
         with pymysql.connect(unix_socket=socket, user=ADMIN) as admin:
             assert rows(admin, "select aurora_upgrade_pending()") == [("0",)]
