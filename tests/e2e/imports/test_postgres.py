@@ -200,7 +200,8 @@ def writing(source, database, statement):
 
 
 def schema_of(dsn, major=DEFAULT.number):
-    command = [client_for("pg_dump", major), "--schema-only", dsn]
+    # A stock server's client_encoding is the database's, and Aurora's is UTF8.
+    command = [client_for("pg_dump", major), "--schema-only", "--encoding=UTF8", dsn]
     dump = subprocess.run(command, capture_output=True, check=True).stdout
     return [line for line in dump.splitlines() if not line.startswith((b"\\", b"--"))]
 
