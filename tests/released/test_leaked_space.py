@@ -4,8 +4,12 @@ Method: that release keeps a dropped snapshot's images, and on a replaced node a
 initial pages. This checkout starts the directory, and its nodes are killed as they free those.
 """
 
+import json
+import subprocess
+
 import pytest
 
+from boreal.errors import NotNow
 from boreal.local.command_lines import command_line
 from boreal.local.processes import LocalProcesses
 from tests.e2e.local import LocalCluster, fleet_directory
@@ -13,7 +17,7 @@ from tests.e2e.space import MIB, collect_garbage, page_file_bytes
 from tests.released.test_upgrade import REPOSITORY, ReleasedCluster, install_release
 from tests.support.incidents import expect
 from tests.support.services import only_if
-from tests.support.waiting import until
+from tests.support.waiting import TIMEOUT_S, until
 
 pytestmark = [
     pytest.mark.long,
@@ -23,6 +27,36 @@ pytestmark = [
 
 NOISE = "(select string_agg(md5(random()::text || id || n), '') from generate_series(1, 20) n)"
 SUM = "select count(*), sum(hashtext(body)) from kept"
+TAKE_BUNDLE = """
+import asyncio, pathlib, sys
+from boreal.client.control import connect
+from boreal.errors import NotNow
+from boreal.local import cluster
+
+async def take():
+    async with connect(cluster.load(pathlib.Path(sys.argv[1]))) as control:
+        return await control.take_bundle()
+
+try:
+    print(asyncio.run(take()).end_lsn)
+except NotNow:
+    pass
+"""
+
+
+class CollectedCluster(ReleasedCluster):
+    """Makes the calls of `collect_garbage` with the release's code; it knows none of ours."""
+
+    def status(self):
+        command = [self._program, "status", f"--data-dir={self.directory}", "--json"]
+        done = subprocess.run(command, stdout=subprocess.PIPE, timeout=TIMEOUT_S, check=False)
+        return json.loads(done.stdout)
+
+    def take_bundle(self):
+        command = [self._program.with_name("python"), "-I", "-c", TAKE_BUNDLE, self.directory]
+        if not (end_lsn := subprocess.check_output(command, timeout=TIMEOUT_S)):
+            raise NotNow("the writer cannot take a bundle now")
+        return int(end_lsn)
 
 
 def leak_space(old):
@@ -50,7 +84,7 @@ def kill_at_first_write(fleet, node, store):
 def test_leaked_space_comes_back_also_after_kills(tmp_path):
     program = install_release(tmp_path, "8a5f7bd5")
     with fleet_directory() as directory:
-        old, new = ReleasedCluster(directory, program), LocalCluster(directory)
+        old, new = CollectedCluster(directory, program), LocalCluster(directory)
         expect("traceback", matching="_schedule_rpc_coro")
         old.up("--history-size=0", "--retain-log-mib=16", "--postgres=bundled")
         leak_space(old)
