@@ -194,7 +194,9 @@ def test_a_new_fleet_restores_what_a_lost_one_left(engine):
             assert "MasterUserSecret" not in user.start("app")
             assert user.sql("app", "select n from t", password) == [1, 2]
             user.check_own_login("app")
-            rds.modify_db_cluster(DBClusterIdentifier="app", ManageMasterUserPassword=True)
+            rds.modify_db_cluster(
+                DBClusterIdentifier="app", ManageMasterUserPassword=True, EnableHttpEndpoint=True
+            )
             assert user.password("app") != password
             assert user.sql("app", "select n from t") == [1, 2]
             if engine == POSTGRES:

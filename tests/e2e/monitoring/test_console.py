@@ -420,7 +420,9 @@ def managed(account):
     """A cluster whose password is in a secret, as that of `main` is in containers."""
     rds, name = account.client("rds"), "console-app"
     common = {"DBClusterIdentifier": name, "Engine": "aurora-postgresql"}
-    rds.create_db_cluster(**common, MasterUsername="dbadmin", ManageMasterUserPassword=True)
+    rds.create_db_cluster(
+        **common, MasterUsername="dbadmin", ManageMasterUserPassword=True, EnableHttpEndpoint=True
+    )
     rds.create_db_instance(**common, DBInstanceIdentifier=name, DBInstanceClass="db.t4g.medium")
 
     def status():
