@@ -126,7 +126,7 @@ def test_the_warehouse_replicates(pods: PodsInDocker, scratch: Path) -> None:
     _, boreal = from_outside(pods, scratch)
     with session(pods, "writer", scratch) as connection:
         connection.execute("CREATE TABLE sums (id int PRIMARY KEY); INSERT INTO sums VALUES (7)")
-    boreal("integration", "create", "--filter=include: postgres.public.sums")
+    boreal("integration", "create", "--filter=include: postgres.public.sums", "--yes")
     assert boreal("warehouse", "sql", "--csv", "select id from sums") == "id\n7\n"
     boreal("integration", "drop", "--yes")
 

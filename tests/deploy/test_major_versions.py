@@ -35,7 +35,7 @@ def test_a_clone_is_upgraded_in_place_and_main_by_blue_green(image):
 
         with LedgerRun(stack.dsn, rate=5, timeout_s=8) as ledger:
             ledger.progress()
-            print(stack.boreal("blue-green", "create", "--to=18", timeout_s=UPGRADE_S))
+            print(stack.boreal("blue-green", "create", "--to=18", "--yes", timeout_s=UPGRADE_S))
             print(stack.boreal("blue-green", "switchover"))
             ledger.progress()
         assert ledger.violations(one_history=False) == []

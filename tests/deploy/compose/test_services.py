@@ -139,6 +139,7 @@ def test_sns_reaches_a_subscriber_on_this_machine(running: Running) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.expects("restart", "failover")
 def test_an_integration_outlasts_a_failover_and_a_restart(running: Running) -> None:
     cluster = running.cluster
 
@@ -152,7 +153,7 @@ def test_an_integration_outlasts_a_failover_and_a_restart(running: Running) -> N
         return None
 
     write("create table numbers (n int primary key); insert into numbers values (1), (2)")
-    cluster.boreal("integration", "create", "--filter=include: postgres.public.numbers")
+    cluster.boreal("integration", "create", "--filter=include: postgres.public.numbers", "--yes")
     assert total() == "s\n3\n"
     whole(cluster)
     target = min(set(INSTANCES) - {cluster.writer()})
