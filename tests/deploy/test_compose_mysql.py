@@ -53,7 +53,7 @@ def test_the_writer_is_killed(cluster):
     until(lambda: cluster.writer() != former, "the failover")
     query(dsn, "insert into items values (2)")
     reader = dsn.replace("127.0.0.1", "127.0.16.128")
-    question = "select count(*), @@super_read_only from items"
+    question = "select count(*), @@innodb_read_only from items"
     until(
         lambda: query(reader, question, across_restarts=True) == [(2, 1)],
         "a reader to have both rows",

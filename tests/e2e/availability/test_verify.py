@@ -73,7 +73,7 @@ def test_a_sound_cluster_under_load_with_odd_names_and_a_half_dropped_database(
             cluster.query("drop database half")
     cluster.query("drop database ascii")
     assert code == 0, text
-    assert re.search(r"\b4  databases", text), text  # with postgres and template1
+    assert re.search(r"\b5  databases", text), text  # with postgres, rdsadmin and template1
     assert " 0  pages differ" in text
     assert re.search(r"\d+\.\d  seconds: [\d,]+ pages/s", text)
     assert re.search(r"[1-9]\d*  forks that no catalog names", text)  # template0's

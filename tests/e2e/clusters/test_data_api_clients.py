@@ -47,7 +47,7 @@ def test_migrations_and_queries(
     cluster: LocalCluster, programs: Path, secret: str, library: str
 ) -> None:
     variables = Account(cluster.boreal("aws-env")).variables
-    mode = "strict" if cluster.config.like_aurora else "lenient"
+    mode = "strict" if cluster.entry().state.like_aurora else "lenient"
     cluster.query(f"create database {library}")
     try:
         run(["node", f"{library}.mjs", ARN, secret, library, mode], programs, variables)

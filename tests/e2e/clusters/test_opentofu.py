@@ -1,7 +1,7 @@
 """Goal: OpenTofu with the AWS provider manages Boreal's clusters, and a second plan has no changes.
 
-Method: conda-forge's builds of both apply `opentofu.tf` like Aurora, change it and destroy. In
-between, the IAM user that they created opens connections until their alarm calls their subscriber.
+Method: conda-forge's builds of both apply `opentofu.tf`, change it and destroy. In between,
+the IAM user that they created opens connections until their alarm calls their subscriber.
 """
 
 from __future__ import annotations
@@ -31,8 +31,7 @@ ALARM_S = 300
 
 @pytest.fixture
 def exports(cluster):
-    yield cluster.boreal("aws-env", "--like-aurora")
-    cluster.boreal("aws-env", "--no-like-aurora")
+    return cluster.boreal("aws-env")
 
 
 @pytest.fixture
@@ -111,8 +110,8 @@ def test_the_modules_for_a_vpc_a_cluster_and_a_proxy_work_beside_moto(cluster, t
     account = Account(cluster.boreal("aws-env"))
     with ExitStack() as stack:
         stack.enter_context(moto(port))
-        exports = cluster.boreal("aws-env", "--like-aurora", f"--others=http://127.0.0.1:{port}")
-        stack.callback(cluster.boreal, "aws-env", "--no-like-aurora", "--others=")
+        exports = cluster.boreal("aws-env", f"--others=http://127.0.0.1:{port}")
+        stack.callback(cluster.boreal, "aws-env", "--others=")
         modules = Path(__file__).with_name("modules.tf")
         tofu = stack.enter_context(opentofu(modules, exports, tmp_path))
         tofu("apply", "-auto-approve")

@@ -12,8 +12,9 @@ import pytest
 
 from boreal.engines.postgres.wal_positions import FLUSH_LSN
 from boreal.rpc.generated.catalog_pb2 import ClusterState
-from tests.e2e.clones import clone, writers
+from tests.e2e.clones import clone, created, writers
 from tests.e2e.local import LocalCluster
+from tests.e2e.shared_cluster import SharedCluster
 from tests.support.waiting import until
 
 OUTLAST_THE_TIMEOUT = "select pg_sleep(3)"
@@ -91,18 +92,22 @@ def test_what_the_endpoints_do_not_see_prevents_a_pause(
 
 @pytest.mark.long
 def test_replication_prevents_a_pause(cluster: LocalCluster, dev: LocalCluster) -> None:
-    cluster.query("create publication all_rows for table ledger")
-    with dev.held():
-        started = dev.query(STARTED)
-        walsender = dev.connect(dev.config.instance_dsn("db-1"), replication="database")
-    with walsender:
+    logical = "rds.logical_replication=1"
+    with created(cluster, "publisher", f"--setting={logical}", "--pause-after=never") as publisher:
+        publisher.query(SharedCluster.ledger)
+        publisher.query("create publication all_rows for table ledger")
+        dev.boreal("settings", logical)
+        await_pause(dev)  # its next start applies it
+        with dev.held():
+            started = dev.query(STARTED)
+            walsender = dev.connect(dev.config.instance_dsn("db-1"), replication="database")
+        with walsender:
+            cluster.query(OUTLAST_THE_TIMEOUT)
+            dev.query(f"create subscription feed connection '{publisher.dsn}' publication all_rows")
         cluster.query(OUTLAST_THE_TIMEOUT)
-        dev.query(f"create subscription feed connection '{cluster.dsn}' publication all_rows")
-    cluster.query(OUTLAST_THE_TIMEOUT)
-    assert dev.query(STARTED) == started
-    dev.query("drop subscription feed")
+        assert dev.query(STARTED) == started
+        dev.query("drop subscription feed")
     await_pause(dev)
-    cluster.query("drop publication all_rows")
 
 
 @pytest.mark.long

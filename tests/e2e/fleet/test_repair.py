@@ -14,6 +14,7 @@ import json
 
 import pytest
 
+from boreal.engines.majors import DEFAULT
 from boreal.types import PAGE_BYTES
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.disks import whole
@@ -65,7 +66,7 @@ def bundle_content(cluster, node):
 
     Encryption hides which file that is; then it is the first one.
     """
-    name = hashlib.sha256(b"16\n").hexdigest()
+    name = hashlib.sha256(b"%d\n" % DEFAULT.number).hexdigest()
     contents = files(cluster, node, "bundles/contents/" + "?" * len(name))
     return next((path for path in contents if path.name == name), contents[0])
 

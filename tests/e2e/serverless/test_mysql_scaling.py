@@ -70,7 +70,7 @@ def test_memory_is_returned_after_load(shop):
         until(lambda: private_mib(server) < enough_mib, "70% of the gain to be returned")
         await_minimum(shop, name)
         limits = "select @@aurora_millicores, @@max_connections"
-        until(lambda: rows(session, limits) == [(125, 1365)], "the limits of the minimum")
+        until(lambda: rows(session, limits) == [(125, 1000)], "the limits of the minimum")
         assert rows(session, "select count(*) from bulk") == [(48 * 625,)]
     assert shop.query("select count(*) from kept where n = id") == [(625,)]
     shop.boreal("verify")
