@@ -15,7 +15,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from boreal.model.capacity import SCALE_DOWN_SETTING
 from tests.e2e.clones import created
-from tests.e2e.serverless.builds import NEW
+from tests.support.incidents import expect
 from tests.support.waiting import until
 
 MAX_ACU = 2
@@ -24,6 +24,7 @@ FOLLOWER, LONER = "db-2", "db-3"
 
 @pytest.fixture(scope="module")
 def shared(fleet, postgres):
+    expect("restart", matching="paused WAL replay")  # once each: its source has more connections
     with created(
         fleet, "scaling", f"--capacity=0.5:{MAX_ACU}", "--from=current", verb="clone"
     ) as cluster:
@@ -87,10 +88,6 @@ def load(cluster, instance):
         finally:
             busy = False
         list(results)
-
-
-def test_a_clone_has_the_build_of_its_source(shared):
-    assert {shared.instance_status(name).engine.origin for name in shared.instances} == {NEW}
 
 
 def test_the_writer_grows_and_only_tier_1_follows(cluster):

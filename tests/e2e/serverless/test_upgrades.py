@@ -63,7 +63,7 @@ def count(cluster, kind):
     return sum(event["kind"] == kind for event in cluster.events())
 
 
-def test_a_stopped_cluster_takes_the_build_at_its_next_start(fleet):
+def test_a_stopped_cluster_takes_the_build_at_its_next_start_and_passes_it_to_a_clone(fleet):
     with created(fleet, "stopped", verb="clone") as cluster:
         fleet.boreal("down", "--cluster=stopped")
         assert "next start" in cluster.boreal("upgrade", f"--to={NEW}")
@@ -71,6 +71,8 @@ def test_a_stopped_cluster_takes_the_build_at_its_next_start(fleet):
         cluster.boreal("add-reader")
         assert cluster.entry().spec.upgrade.stage == Upgrade.COMPLETED
         assert origins(cluster) == {"db-1": NEW, "db-2": NEW}
+        with created(fleet, "copy", "--from=stopped", verb="clone") as copy:
+            assert origins(copy) == {"db-1": NEW}
 
 
 @pytest.mark.expects("restart")
