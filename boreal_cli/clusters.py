@@ -110,7 +110,8 @@ def _source(summary: control_pb2.ClusterSummary, entry: CatalogEntry) -> Cell | 
 
 def _engine(summary: control_pb2.ClusterSummary, entry: CatalogEntry) -> str:
     engine = summary.engine or POSTGRES
-    return engine if entry.state.like_aurora else f"{engine}, not like Aurora"
+    opts_out = entry.HasField("state") and not entry.state.like_aurora
+    return f"{engine}, not like Aurora" if opts_out else engine
 
 
 def _membership(entry: CatalogEntry) -> dict[str, str] | None:

@@ -94,7 +94,8 @@ ORIGINS = "select *, pg_replication_origin_progress(roname, true) from pg_replic
 
 @pytest.fixture
 def postgres():
-    with prepared_postgres({"max_replication_slots": "20"}) as server:
+    # The closed database rdsadmin admits only the agent's peer logins, and these are by trust.
+    with prepared_postgres({"max_replication_slots": "20", "boreal.like_aurora": "off"}) as server:
         home = server.socket_directory
         server.config = SimpleNamespace(
             data_dir=home,

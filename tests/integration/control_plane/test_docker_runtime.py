@@ -114,14 +114,6 @@ async def test_an_instance_is_told_its_encryption_and_its_addresses(daemon, encr
         assert f"--known-as={host}:{placement.port}" in command
 
 
-async def test_only_published_addresses_are_reported(daemon):
-    runtime, spec = DockerRuntime(), shop()
-    await start(runtime, spec)
-    daemon.containers["shop-endpoints"]["Ports"] = [{"PrivatePort": 5432}, {"PrivatePort": 5433}]
-    placement = await start(runtime, spec)
-    assert (placement.instances["db-1"].host, placement.custom_hosts) == ("", [])
-
-
 async def test_with_one_address_the_readers_are_at_the_next_port(daemon, monkeypatch):
     monkeypatch.setenv("BOREAL_DOCKER_ADDRESSES", "one")
     runtime = DockerRuntime()

@@ -9,5 +9,5 @@ from tests.support.prepared_mysql import prepared_mysql
 
 @pytest.fixture(scope="package")
 def mysqld():
-    with prepared_mysql() as server:
+    with prepared_mysql(require_secure_transport="0") as server:
         yield server

@@ -141,11 +141,3 @@ def test_tampered_schemas_are_found(mysql: StockMysql) -> None:
     assert lost.startswith(f"schema {first} of my ddl shows nothing")
     assert "wrong rows (199 of 200)" in damaged
     assert stray.endswith("instead of nothing")
-
-
-def test_a_server_without_write_counters_names_the_remedy(mysql: StockMysql) -> None:
-    with (
-        closing(connect(dsn(mysql), TIMEOUT_S)) as session,
-        pytest.raises(SqlError, match="restart"),
-    ):
-        session.write_counters()

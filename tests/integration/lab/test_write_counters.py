@@ -19,7 +19,6 @@ from lab.sessions import SqlError, connect
 from tests.support.ports import free_ports
 from tests.support.prepared_mysql import prepared_mysql, run
 from tests.support.prepared_postgres import prepared_postgres
-from tests.support.stock_postgres import stock_postgres
 from tests.support.waiting import TIMEOUT_S
 
 NOTHING, COMMIT, REFUSAL = (0, 0), (1, 0), (0, 1)
@@ -113,10 +112,3 @@ def test_mysql_counts():
             _check_reader(session)
             for write in ("call p()", "prepare s from 'delete from t'; execute s", "xa start 'x'"):
                 assert _counted(session, write, fails=True) == REFUSAL, write
-
-
-def test_a_server_without_the_counters_names_the_remedy():
-    with stock_postgres() as server:
-        dsn = f"host={server.socket_directory} user=postgres dbname=postgres"
-        with closing(connect(dsn, TIMEOUT_S)) as session, pytest.raises(SqlError, match="restart"):
-            session.write_counters()

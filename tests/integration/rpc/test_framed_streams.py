@@ -16,6 +16,7 @@ from typing import cast
 
 import pytest
 
+from boreal import __version__
 from boreal.rpc import framed_streams
 from boreal.rpc.edge import use_identity
 from boreal.rpc.identity import Identity
@@ -122,7 +123,7 @@ with socket.socket(socket.AF_UNIX) as peer:
 @pytest.mark.parametrize(("user", "answer"), [(0, b"hello"), (65534, b"")])
 async def test_only_the_same_user_is_spoken_with(user: int, answer: bytes) -> None:
     listener = await framed_streams.listen(Echo, HOST, 0)
-    name = f"boreal/-/{HOST}:{listener.port}"
+    name = f"boreal/{__version__}/-/{HOST}:{listener.port}"
     command = [sys.executable, "-c", _STRANGER, str(user), name]
     told = await asyncio.to_thread(subprocess.run, command, capture_output=True, check=True)
     assert told.stdout.strip() == repr(answer).encode()
