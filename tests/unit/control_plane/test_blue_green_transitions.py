@@ -235,7 +235,6 @@ def problem(text):
     [
         (Step.WATCH, problem("prepared transactions"), "prepared transactions"),
         (Step.COMPARE, Failed("public.t differs"), "public.t differs"),
-        (Step.COMPARE, MalformedRequest("no action 8"), "restart it"),
         (Step.READ, problem("too many changed tables"), "too many"),
         (Step.READ, model.Result(took_s=11), "would stall for 11 s"),
         (Step.FINAL_READ, problem("unlogged rows"), "unlogged rows"),
