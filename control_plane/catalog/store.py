@@ -378,10 +378,10 @@ def _migrate_settings(entry: Entry) -> None:
     is_restore = spec.origin.HasField("archive") or spec.origin.source_region
     if entry.service.state.current.volume or not is_restore:  # else its source's are still to come
         entry.service.replace_settings(migrated(entry.service.settings))
-    for holder, name in ((spec, "incoming"), (spec.blue_green, "former")):  # during a switchover
-        if holder.HasField(name):
-            exchanged = getattr(holder, name).settings
-            exchanged.update(migrated(exchanged))
+    if spec.HasField("incoming"):  # during a blue/green switchover, like the next
+        spec.incoming.settings.update(migrated(spec.incoming.settings))
+    if spec.blue_green.HasField("former"):
+        spec.blue_green.former.settings.update(migrated(spec.blue_green.former.settings))
     spec.aurora_defaults = True
     spec.generation += bool(spec.generation)  # for the backup's record; 0 has its own meaning
     entry.service.state.save_spec(_encode(spec))
