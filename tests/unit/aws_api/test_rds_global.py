@@ -165,6 +165,7 @@ def test_what_needs_a_writer_is_refused_on_a_secondary(shop, west):
     assert "has no writer" in west.refusal("FailoverDBCluster", **this).message
     assert "cannot be stopped" in west.refusal("StopDBCluster", **this).message
     assert "RemoveFromGlobal" in west.refusal("PromoteReadReplicaDBCluster", **this).message
+    west("EnableHttpEndpoint", ResourceArn=arn(WEST, LONG))
     for region, words in ((WEST, "Call the Data API in us-east-1"), (EAST, "--region us-east-1")):
         with pytest.raises(AwsError, match=words):
             asyncio.run(target(west.context, arn(region, LONG), "secret", ""))
