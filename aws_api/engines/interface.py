@@ -64,6 +64,8 @@ class Family:
     """
     defaults: Mapping[str, str] = field(default_factory=dict, hash=False)
     """The default settings that the family's instances choose by their version."""
+    static: tuple[str, ...] = ()
+    """The parameters that are static in this family, and dynamic in the engine's newer ones."""
     runs: str
     """The server release that really runs, whichever of the family's versions is asked for."""
     catalog_major: int = 0

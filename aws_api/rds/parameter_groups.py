@@ -1,29 +1,26 @@
-"""Handlers for parameter groups, which set the engine's real settings for whole clusters."""
+"""Parameter groups: finding them, and applying their values as the settings of whole clusters."""
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
 from aws_api import engines
 from aws_api.engines import no_effect
-from aws_api.engines.interface import IMMEDIATE, PENDING_REBOOT, Engine, EngineParameters, Family
+from aws_api.engines.interface import Engine, Family
 from aws_api.names import plain
 from aws_api.rds import group_settings
-from aws_api.rds.context import Handler, Parameters, RdsContext, Result
+from aws_api.rds.context import RdsContext
 from aws_api.rds.options import CLUSTER_GROUP, INSTANCE_GROUP
 from aws_api.rds.resources import DELETING, Cluster, Instance
-from aws_api.rds.tagging import given_tags
 from aws_api.records import Group
 from aws_api.wire.errors import AwsError
 from boreal.client.blue_green import read_only_settings
-from boreal.engines import MYSQL, former_defaults, volume_engine
+from boreal.engines import MYSQL, former_defaults
 from boreal.errors import BorealError
 from boreal.model import name_case
 from boreal.observability import logs
-from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 
 _NOT_FOUND: Final = "DBParameterGroupNotFoundFault"
 
@@ -31,7 +28,7 @@ _log = logs.Log()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Kind:
+class GroupKind:
     """A kind of parameter group, for clusters or for instances. Their calls differ only in
     names.
     """
@@ -45,13 +42,15 @@ class _Kind:
     """The error code for a missing group of this kind that a cluster or an instance is to use."""
 
 
-CLUSTER: Final = _Kind(
+CLUSTER: Final = GroupKind(
     prefix="cluster-parameters",
     noun="DBClusterParameterGroup",
     arn="cluster-pg",
     missing="DBClusterParameterGroupNotFoundFault",
 )
-INSTANCE: Final = _Kind(prefix="parameters", noun="DBParameterGroup", arn="pg", missing=_NOT_FOUND)
+INSTANCE: Final = GroupKind(
+    prefix="parameters", noun="DBParameterGroup", arn="pg", missing=_NOT_FOUND
+)
 
 
 async def apply_group(
@@ -97,7 +96,7 @@ async def check_name_case(context: RdsContext, cluster: Cluster, group: str) -> 
 
     A group that does not set it fits any cluster. On Aurora it stands for 0.
     """
-    values = _find_or_default(context, CLUSTER, group).values
+    values = find_or_default(context, CLUSTER, group).values
     is_implied = cluster.state.like_aurora and cluster.engine.catalog_name == MYSQL
     if name_case.SETTING not in values and not is_implied:
         return
@@ -122,7 +121,7 @@ async def apply_instance_group(
     groups = {name: its for name, its in {**former, instance: group}.items() if its}
     after = _settings(context, cluster, instance_groups=groups.values())
     changed = filter(None, {former.get(instance), group})
-    names = {name for each in changed for name in _find_or_default(context, INSTANCE, each).values}
+    names = {name for each in changed for name in find_or_default(context, INSTANCE, each).values}
     if not cluster.is_secondary:
         await _set_or_reset(context, cluster, names, after)
 
@@ -155,8 +154,8 @@ def _settings(
         instance_groups = _instance_groups(cluster).values()
     return group_settings.merged(
         cluster.family,
-        _find_or_default(context, CLUSTER, group),
-        (_find_or_default(context, INSTANCE, each) for each in instance_groups),
+        find_or_default(context, CLUSTER, group),
+        (find_or_default(context, INSTANCE, each) for each in instance_groups),
     )
 
 
@@ -199,25 +198,29 @@ async def apply_first_group(context: RdsContext, cluster: Cluster) -> None:
         context.change_private(cluster.key, needs_group=cluster.is_restoring)
 
 
-def _find(context: RdsContext, kind: _Kind, given: str, code: str = _NOT_FOUND) -> Group:
+def find_group(context: RdsContext, kind: GroupKind, given: str, code: str = _NOT_FOUND) -> Group:
+    """The stored group with this name or ARN. Raises AwsError with `code` if there is none."""
     found = context.records.get(Group, f"{kind.prefix}:{plain(given)}")
     if found is None:
         raise AwsError(code, f"{kind.noun} not found: {plain(given)}")
     return found
 
 
-def _find_or_default(context: RdsContext, kind: _Kind, given: str, code: str = _NOT_FOUND) -> Group:
+def find_or_default(
+    context: RdsContext, kind: GroupKind, given: str, code: str = _NOT_FOUND
+) -> Group:
+    """The stored or default group with this name or ARN. Raises AwsError with `code`."""
     name = f"{kind.prefix}:{plain(given)}"
-    default = next((each for each in _defaults(kind) if each.name == name), None)
-    return default or _find(context, kind, given, code)
+    default = next((each for each in default_groups(kind) if each.name == name), None)
+    return default or find_group(context, kind, given, code)
 
 
-def family_of_group(context: RdsContext, kind: _Kind, given: str) -> tuple[Engine, Family]:
+def family_of_group(context: RdsContext, kind: GroupKind, given: str) -> tuple[Engine, Family]:
     """The family of a group that a cluster or instance is to use. Raises AwsError."""
-    return engines.family_named(_find_or_default(context, kind, given, kind.missing).family)
+    return engines.family_named(find_or_default(context, kind, given, kind.missing).family)
 
 
-def check_group(context: RdsContext, kind: _Kind, given: str, family: Family) -> None:
+def check_group(context: RdsContext, kind: GroupKind, given: str, family: Family) -> None:
     """Raise AwsError unless the parameter group `given` exists and belongs to `family`."""
     _, found = family_of_group(context, kind, given)
     if found is not family:
@@ -229,28 +232,8 @@ def check_group(context: RdsContext, kind: _Kind, given: str, family: Family) ->
         )
 
 
-def _engine_of(group: Group) -> str:
-    engine, _ = engines.family_named(group.family)
-    return engine.catalog_name
-
-
-def _parameters_of(context: RdsContext, group: Group) -> EngineParameters:
-    engine, family = engines.family_named(group.family)
-    like = ClusterSpec(engine=engine.catalog_name, major=family.catalog_major)
-    return context.deployment.parameters[volume_engine(like)]
-
-
-def _describe(context: RdsContext, kind: _Kind, group: Group) -> Result:
-    name = group.name.partition(":")[2]
-    return {
-        f"{kind.noun}Name": name,
-        "DBParameterGroupFamily": group.family,
-        "Description": group.description,
-        f"{kind.noun}Arn": context.arn(kind.arn, name),
-    }
-
-
-def _default(kind: _Kind, family: Family) -> Group:
+def default_group(kind: GroupKind, family: Family) -> Group:
+    """A family's default group, which is not stored and sets nothing."""
     return Group(
         name=f"{kind.prefix}:{family.default_group}",
         family=family.name,
@@ -258,183 +241,37 @@ def _default(kind: _Kind, family: Family) -> Group:
     )
 
 
-def _defaults(kind: _Kind) -> list[Group]:
+def default_groups(kind: GroupKind) -> list[Group]:
+    """The default groups of all families that have this kind of group."""
     families = engines.FAMILIES.values()
-    return [_default(kind, family) for of, family in families if of.is_aurora or kind is INSTANCE]
-
-
-class ParameterGroups:
-    """The handlers for one kind of parameter group: those of clusters, or those of instances."""
-
-    def __init__(self, kind: _Kind) -> None:
-        self._kind = kind
-        self._name = f"{kind.noun}Name"
-
-    @property
-    def calls(self) -> dict[str, Handler]:
-        """The handlers by operation name."""
-        noun = self._kind.noun
-        return {
-            f"Create{noun}": self._create,
-            f"Describe{noun}s": self._describe_all,
-            f"Copy{noun}": self._copy,
-            f"Delete{noun}": self._delete,
-            f"Modify{noun}": self._modify,
-            f"Reset{noun}": self._reset,
-            f"Describe{noun.removesuffix('Group')}s": self._parameters,
-            f"DescribeEngineDefault{noun[2:].removesuffix('Group')}s": self._engine_defaults,
-        }
-
-    def _record(self, name: str) -> str:
-        return f"{self._kind.prefix}:{name}"
-
-    async def _create(self, context: RdsContext, parameters: Parameters) -> Result:
-        for each in ("DBParameterGroupFamily", "Description"):
-            if not parameters[each]:
-                raise AwsError(
-                    "InvalidParameterValue",
-                    f"The parameter {each} must be provided and must not be blank.",
-                )
-        engine, family = engines.family_named(parameters["DBParameterGroupFamily"])
-        if self._kind is CLUSTER and not engine.is_aurora:
-            raise AwsError(
-                "InvalidParameterValue",
-                f"ParameterGroupFamily {family.name} is of RDS instances. Use "
-                "CreateDBParameterGroup, or a family of Aurora.",
-            )
-        name, description = parameters[self._name], parameters["Description"]
-        return self._store_new(
-            context, name, description, given_tags(parameters), _default(self._kind, family)
-        )
-
-    async def _copy(self, context: RdsContext, parameters: Parameters) -> Result:
-        noun = self._kind.noun
-        return self._store_new(
-            context,
-            parameters[f"Target{noun}Identifier"],
-            parameters[f"Target{noun}Description"],
-            given_tags(parameters),
-            _find_or_default(context, self._kind, parameters[f"Source{noun}Identifier"]),
-        )
-
-    def _store_new(
-        self,
-        context: RdsContext,
-        given: str,
-        description: str,
-        tags: Mapping[str, str],
-        source: Group,
-    ) -> Result:
-        """Store a new group with the parameters of `source`."""
-        name = given.lower()
-        if name.startswith("default.") or context.records.get(Group, self._record(name)):
-            raise AwsError(
-                "DBParameterGroupAlreadyExistsFault", f"Parameter group {name} already exists"
-            )
-        made = replace(source, name=self._record(name), description=description, tags=tags)
-        context.records.put(made)
-        return {self._kind.noun: _describe(context, self._kind, made)}
-
-    async def _describe_all(self, context: RdsContext, parameters: Parameters) -> Result:
-        prefix = self._record("")
-        groups = [each for each in context.records.every(Group) if each.name.startswith(prefix)]
-        groups = [*_defaults(self._kind), *groups]
-        if self._name in parameters:
-            groups = [_find_or_default(context, self._kind, parameters[self._name])]
-        return {f"{self._kind.noun}s": [_describe(context, self._kind, each) for each in groups]}
-
-    async def _delete(self, context: RdsContext, parameters: Parameters) -> Result:
-        users = await _users(context, self._kind, parameters[self._name])
-        found = _find(context, self._kind, parameters[self._name])
-        if users:
-            message = f"It is in use by {', '.join(each.name for each in users)}."
-            raise AwsError("InvalidDBParameterGroupStateFault", message)
-        context.records.drop(found)
-        return {}
-
-    async def _modify(self, context: RdsContext, parameters: Parameters) -> Result:
-        group = _find(context, self._kind, parameters[self._name])
-        chosen, methods = {}, {}
-        for each in parameters["Parameters"]:
-            name = _name_of(each)
-            chosen[name] = each.get("ParameterValue", "")
-            methods[name] = each.get("ApplyMethod", "")
-            if methods[name] not in {"", IMMEDIATE, PENDING_REBOOT}:
-                raise AwsError(
-                    "InvalidParameterValue",
-                    f"The ApplyMethod of {name} is {IMMEDIATE} or {PENDING_REBOOT}, not "
-                    f"{methods[name]!r}.",
-                )
-        settings = no_effect.check(_engine_of(group), chosen)
-        await asyncio.to_thread(_parameters_of(context, group).check, group.values, settings)
-        await _change(context, self._kind, parameters[self._name], chosen, methods, ())
-        return {self._name: plain(parameters[self._name])}
-
-    async def _reset(self, context: RdsContext, parameters: Parameters) -> Result:
-        found = _find(context, self._kind, parameters[self._name])
-        named = {_name_of(each) for each in parameters.get("Parameters", ())}
-        gone = set(found.values) if parameters.get("ResetAllParameters") else named
-        await _change(
-            context, self._kind, parameters[self._name], {}, {}, gone & found.values.keys()
-        )
-        return {self._name: plain(parameters[self._name])}
-
-    async def _parameters(self, context: RdsContext, parameters: Parameters) -> Result:
-        group = _find_or_default(context, self._kind, parameters[self._name])
-        shown = await _listing(context, group)
-        source = parameters.get("Source")
-        return {"Parameters": [each for each in shown if source in {None, each["Source"]}]}
-
-    async def _engine_defaults(self, context: RdsContext, parameters: Parameters) -> Result:
-        _, family = engines.family_named(parameters["DBParameterGroupFamily"])
-        group = _default(self._kind, family)
-        shown = await _listing(context, group)
-        return {"EngineDefaults": {"DBParameterGroupFamily": family.name, "Parameters": shown}}
-
-
-async def _listing(context: RdsContext, group: Group) -> list[Result]:
-    """All parameters of a group, as RDS describes them."""
-    listing = _parameters_of(context, group).listing
-    known = await asyncio.to_thread(listing, group.values)
-    known = sorted(
-        [*known, *no_effect.PARAMETERS[_engine_of(group)].values()], key=lambda x: x.name
-    )
-    _, family = engines.family_named(group.family)
-    defaults = {**family.defaults, **family.settings}
-    known = [
-        replace(x, default=defaults.get(no_effect.setting_name(x.name), x.default)) for x in known
+    return [
+        default_group(kind, family) for of, family in families if of.is_aurora or kind is INSTANCE
     ]
-    return [each.describe(group.values, group.apply_methods) for each in known]
 
 
 def _cluster_of(user: Cluster | Instance) -> Cluster:
     return user.cluster if isinstance(user, Instance) else user
 
 
-async def _users(context: RdsContext, kind: _Kind, given: str) -> list[Cluster | Instance]:
+async def users_of(context: RdsContext, kind: GroupKind, given: str) -> list[Cluster | Instance]:
+    """The clusters or instances that name a group."""
     inventory = await context.inventory()
     found: list[Cluster | Instance] = [*inventory.clusters.values(), *inventory.instances.values()]
     option = f"{kind.noun}Name"
     return [each for each in found if plain(each.options.get(option, "")) == plain(given)]
 
 
-def _name_of(parameter: Parameters) -> str:
-    if not parameter.get("ParameterName"):
-        raise AwsError("InvalidParameterValue", "Each parameter needs a ParameterName.")
-    return str(parameter["ParameterName"]).lower()
-
-
-async def _change(
+async def change_group(
     context: RdsContext,
-    kind: _Kind,
+    kind: GroupKind,
     given: str,
     chosen: Mapping[str, str],
     methods: Mapping[str, str],
     gone: Collection[str],
 ) -> None:
     """Change a parameter group and the settings of all its clusters, or on a failure nothing."""
-    users = await _users(context, kind, given) if chosen or gone else []
-    group = _find(context, kind, given)
+    users = await users_of(context, kind, given) if chosen or gone else []
+    group = find_group(context, kind, given)
     values = {name: value for name, value in {**group.values, **chosen}.items() if name not in gone}
     methods = {name: how for name, how in {**group.apply_methods, **methods}.items() if how}
     kept = {name: methods[name] for name in values if name in methods}

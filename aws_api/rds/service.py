@@ -30,7 +30,8 @@ from aws_api.rds.context import Handler, RdsContext
 from aws_api.rds.global_database import calls as global_calls
 from aws_api.rds.global_database import role_changes
 from aws_api.rds.pages import one_page
-from aws_api.rds.parameter_groups import CLUSTER, INSTANCE, ParameterGroups
+from aws_api.rds.parameter_group_calls import ParameterGroups
+from aws_api.rds.parameter_groups import CLUSTER, INSTANCE
 from aws_api.rds.refusals import OF_ANY_REGION, OUTSIDE, require_own_region
 from aws_api.rds.standalone import calls as standalone
 from aws_api.rds.standalone import snapshots as db_snapshots

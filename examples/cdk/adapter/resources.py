@@ -98,10 +98,11 @@ def _parameter_group(noun: str) -> ResourceType:
     key = f"{noun}Name"
 
     def set_values(name: str, old: Properties, new: Properties) -> None:
-        if gone := [{"ParameterName": each} for each in old.keys() - new.keys()]:
-            rds(f"Reset{noun}", **{key: name}, Parameters=gone)
-        if listed := [{"ParameterName": x, "ParameterValue": value} for x, value in new.items()]:
-            rds(f"Modify{noun}", **{key: name}, Parameters=listed)
+        gone = [{"ParameterName": each} for each in old.keys() - new.keys()]
+        listed = [{"ParameterName": x, "ParameterValue": value} for x, value in new.items()]
+        for action, parameters in (("Reset", gone), ("Modify", listed)):
+            for start in range(0, len(parameters), 20):  # RDS takes no more in one call
+                rds(f"{action}{noun}", **{key: name}, Parameters=parameters[start : start + 20])
 
     def create(name: str, properties: Properties) -> str:
         values, family = properties.pop("Parameters", {}), properties.pop("Family")

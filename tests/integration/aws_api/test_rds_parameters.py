@@ -107,7 +107,7 @@ def modify(rds):
     family = {"DBParameterGroupFamily": "aurora-postgresql16"}
     rds("CreateDBClusterParameterGroup", **GROUP, **family, Description="mine")
 
-    def run(values, method="immediate"):
+    def run(values, method="pending-reboot"):
         given = [
             {"ParameterName": name, "ParameterValue": value, "ApplyMethod": method}
             for name, value in values.items()
@@ -128,7 +128,7 @@ def test_a_group_applies_and_shows_parameters_as_given(rds, modify):
         "max_connections": "LEAST({DBInstanceClassMemory/9531392},5000)",
     }
     rds.create("app", **GROUP)
-    modify(values, "pending-reboot")
+    modify(values)
     assert rds.control.settings == {"app": values}
     shown = rds("DescribeDBClusterParameters", **GROUP, Source="user")["Parameters"]
     assert {each["ParameterName"]: each["ParameterValue"] for each in shown} == values
