@@ -34,13 +34,11 @@ class Private:
     name: str
     """The catalog entry's `key`. It is known before the entry exists, and never reused."""
     password: str = ""
-    """A master password. For a cluster it is one that the database does not have yet, and for a
-    snapshot the one that was in the cluster's secret when the snapshot was taken.
-    """
+    """A master password that the cluster's database does not have yet."""
+    authentication: str = ""
+    """A MasterUserAuthenticationType that the cluster's database does not have yet."""
     password_history: Sequence[tuple[float, str]] = field(default_factory=list)
-    """The passwords that a deleted cluster's secret held and since when, the newest first. Only its
-    last automated snapshot has them, for restores from the retained backup.
-    """
+    """Unused. The records that release 1.2 has stored have this key."""
     secret: str = ""
     """The ARN of the secret that holds the master password, if one does."""
     password_volume: str = ""
@@ -116,6 +114,8 @@ class Secret:
     """The secret's versions by id. Each has `value`, `binary`, `stages` and `created_at`."""
     cluster: str = ""
     """The identifier of the DB cluster whose master password this is, if RDS manages the secret."""
+    kms_key: str = ""
+    """The MasterUserSecretKmsKeyId of a managed secret, if one was given. It is only reported."""
     rotated_at: float = 0.0
     rotate_after_days: int = 0
     rotation_rules: Mapping[str, Any] = field(default_factory=dict)

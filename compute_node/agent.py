@@ -13,6 +13,7 @@ from prometheus_client import Metric
 
 from boreal.concurrency.tasks import Backoff, TaskGroup, task_group
 from boreal.errors import BadUsage, BorealError, Moved, NotWriter, ProcessFailed
+from boreal.model import like_aurora
 from boreal.model.capacity import (
     DEFAULT_SCALE_DOWN_S,
     SCALE_DOWN_SETTING,
@@ -238,6 +239,8 @@ class Agent:
             capacity=_capacity(response),
             locale=response.locale,
             host_names=response.host_names or self._view.host_names,
+            iam_authentication=response.iam_authentication,
+            like_aurora=like_aurora.is_on(settings),
         )
         if own := self._view.instance(self._config.name):
             self._follow_spec(own)
@@ -415,7 +418,7 @@ class Agent:
                 bundle_choice=choice,
                 view=self._view,
                 report_now=self._heartbeats.report_now,
-                check_token=checker(self._config, self.logins.check, lambda: self._view.host_names),
+                check_token=checker(self._config, self.logins.check, lambda: self._view),
                 call_aws=self.aws_tunnel.add_backend,
             )
         )

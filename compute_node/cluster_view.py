@@ -30,6 +30,10 @@ class ClusterView:
     """The locale of a new volume's databases; empty for the engine's default."""
     host_names: Sequence[str] = ()
     """The cluster's AWS-style names and endpoint addresses, which IAM tokens may be signed for."""
+    iam_authentication: bool = False
+    """Whether the cluster has IAM database authentication enabled."""
+    like_aurora: bool = True
+    """The setting boreal.like_aurora: whether Aurora's refusals are errors, or only logged."""
     eviction_limit_mib: int = 0
     """The limit on the WAL that is kept for a lagging storage node, in MiB; 0 for the default."""
     received_at: float = field(default_factory=time.monotonic)

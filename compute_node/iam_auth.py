@@ -10,14 +10,17 @@ import asyncio
 import importlib
 import re
 import sys
+import time
 from collections.abc import Awaitable, Callable, Sequence
 from datetime import UTC, datetime
+from functools import cache
 from pathlib import Path
 
 from boreal.errors import BorealError, InvalidToken
 from boreal.observability import logs
 from boreal.security.access_keys import AccessKeys
 from boreal.system.accounts import Account
+from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig
 from compute_node.sockets import listen_for
 
@@ -26,6 +29,8 @@ YES = b"yes"
 _MAX_REQUEST_BYTES = 64 + 4096 + 2
 _MAX_RESPONSE_BYTES = 500
 _TIMEOUT_S = 5.0
+_NEXT_VIEW_S = 3.0
+_RECHECK_S = 0.05
 _TOKEN_MODULE = "boreal.security.iam_token"  # noqa: S105
 _ISSUED_KEY = re.compile(r"X-Amz-Credential=(A[KS]IA[A-Z2-7]{16})(?:%2[Ff]|/)")
 
@@ -40,32 +45,55 @@ _log = logs.Log()
 def checker(
     config: ComputeConfig,
     ask_service: Callable[[str, str, Sequence[str]], Awaitable[None]],
-    host_names: Callable[[], Sequence[str]] = tuple,
+    view: Callable[[], ClusterView],
 ) -> Check:
     """Return the function that checks IAM tokens for this instance.
 
     Tokens of root keys are checked here, so they work while the AWS service is down. Those of keys
-    that IAM or STS may have issued go to `ask_service`. `host_names` returns the cluster's present
-    host names and endpoint addresses, which are accepted besides `--known-as`.
+    that IAM or STS may have issued go to `ask_service`. `view` returns the cluster's present
+    state, whose host names and endpoint addresses are accepted besides `--known-as`.
     """
     keys = AccessKeys(config.access_keys) if config.access_keys else None
 
     async def check(token: str, role: str) -> None:
         issued = _ISSUED_KEY.search(token)
         if issued and not (keys and keys.secret_of(issued[1])):
-            await ask_service(token, role, host_names())
+            await ask_service(token, role, view().host_names)
         elif keys:
             # Its import takes 0.2 s, which neither a start nor a commit should wait for.
             if _TOKEN_MODULE not in sys.modules:
                 await asyncio.to_thread(importlib.import_module, _TOKEN_MODULE)
             from boreal.security import iam_token
 
-            addresses = (*config.known_as, *host_names())
+            addresses = (*config.known_as, *view().host_names)
             iam_token.check(token, role, addresses, keys.secret_of, datetime.now(UTC))
+            if not await _admits_tokens(view):
+                raise InvalidToken(iam_token.DISABLED)
         else:
             raise InvalidToken("this instance was started without --access-keys")
 
     return check
+
+
+async def _admits_tokens(view: Callable[[], ClusterView]) -> bool:
+    """Whether the cluster has IAM authentication enabled, or only logs Aurora's refusals.
+
+    A refusal waits for the next heartbeat's response: a client may log in as soon as the call that
+    enables the option has returned.
+    """
+    began = time.monotonic()
+    while view().like_aurora and not view().iam_authentication:
+        if view().received_at > began or time.monotonic() - began > _NEXT_VIEW_S:
+            return False
+        await asyncio.sleep(_RECHECK_S)
+    if not view().iam_authentication:
+        _log_allowed()
+    return True
+
+
+@cache
+def _log_allowed() -> None:
+    _log.warning("Aurora would refuse this", what="an IAM token while IAM authentication is off")
 
 
 class TokenServer:

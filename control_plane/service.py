@@ -15,7 +15,12 @@ from boreal.engines import POSTGRES, lookup
 from boreal.errors import BadUsage
 from boreal.model.endpoint_addresses import endpoint_addresses
 from boreal.model.host_names import HostNames
-from boreal.model.identifiers import aurora_version_of, identifier_of, with_identifiers
+from boreal.model.identifiers import (
+    aurora_version_of,
+    has_iam_authentication,
+    identifier_of,
+    with_identifiers,
+)
 from boreal.model.password_salt import salt_of
 from boreal.names import FIRST
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
@@ -149,6 +154,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         answer.identity.password_salt = salt_of(entry.spec)
         answer.locale = entry.spec.locale
         answer.aurora_version = aurora_version_of(entry.spec)
+        answer.iam_authentication = has_iam_authentication(entry.spec)
         if entry.placement is not None:
             answer.host_names.extend(HostNames(self._regions.links.region).of_cluster(entry.spec))
             answer.host_names.extend(endpoint_addresses(entry.spec, entry.placement))

@@ -58,6 +58,8 @@ class Shared:
     """The current monotonic time, updated every quarter of a second."""
     sessions: dict[int, ClientSession] = field(default_factory=dict)
     events: deque[ProxyEvent] = field(default_factory=lambda: deque(maxlen=_EVENTS))
+    logged_refusals: set[str] = field(default_factory=set)
+    """The refusals of AWS that have been logged instead of enforced."""
     _last_id: int = field(default_factory=lambda: secrets.randbelow(len(SESSION_IDS)))
 
     def new_session_id(self) -> int:

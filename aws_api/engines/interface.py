@@ -47,6 +47,8 @@ class MasterUser:
     """
     needs_database: bool
     """Whether to create the database although the user exists."""
+    uses_iam: bool | None = None
+    """Whether the user logs in with IAM tokens; None to leave that unchanged. PostgreSQL only."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

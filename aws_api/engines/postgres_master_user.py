@@ -15,6 +15,7 @@ from boreal.system.environment import own_conninfo
 _Session = psycopg.AsyncConnection[tuple[object, ...]]
 
 _MANAGERS: Final = sql.Identifier("rds_superuser")
+_IAM_USERS: Final = sql.Identifier("rds_iam")
 _OWNS_TEMPLATE: Final = (
     "select from pg_database where datname = 'template1' and pg_has_role(datdba, 'usage')"
 )
@@ -36,7 +37,7 @@ def dsn(login: Login, database: str = DATABASE) -> str:
 
 
 async def apply_master_user(login: Login, user: MasterUser) -> None:
-    """Create the master user and its database if they are missing, and set its password."""
+    """Create the master user and its database if they are missing, and set how it logs in."""
     try:
         async with await psycopg.AsyncConnection.connect(
             dsn(login), autocommit=True, connect_timeout=CONNECT_S
@@ -46,6 +47,9 @@ async def apply_master_user(login: Login, user: MasterUser) -> None:
                 await _create_database(session, user.database, user.name)
             if user.password:
                 await _alter_password(session, user.name, user.password)
+            if user.uses_iam is not None:
+                change = sql.SQL("grant {} to {}" if user.uses_iam else "revoke {} from {}")
+                await session.execute(change.format(_IAM_USERS, sql.Identifier(user.name)))
     except psycopg.Error as error:
         kind = WrongPassword if "password authentication failed" in str(error) else Failed
         raise kind(str(error)) from error

@@ -14,7 +14,10 @@ from aws_api.agents import for_each_agent
 from aws_api.iam import principals
 from aws_api.iam.principals import Principal
 from aws_api.rds.context import RdsContext
+from aws_api.rds.options import IAM_AUTHENTICATION
 from aws_api.rds.resources import Cluster, Instance
+from aws_api.refusals import log_allowed
+from aws_api.refusals.access import TOKEN_WHILE_DISABLED
 from boreal.errors import InvalidToken
 from boreal.model.endpoint_addresses import endpoint_addresses
 from boreal.rpc.generated.logins_pb2 import LoginAttempt, LoginDecision, StreamLoginsRequest
@@ -61,6 +64,10 @@ def check(context: RdsContext, cluster: Cluster, attempt: LoginAttempt) -> None:
     if principal := signer_of(context, attempt.token, attempt.role, addresses):
         require_enabled(cluster)
         authorize(context, principal, cluster.resource_id, attempt.role)
+    elif cluster.state.like_aurora:
+        require_enabled(cluster)
+    elif not cluster.options[IAM_AUTHENTICATION]:
+        log_allowed(TOKEN_WHILE_DISABLED.what)
 
 
 def signer_of(
@@ -84,15 +91,9 @@ def signer_of(
 
 
 def require_enabled(cluster: Cluster) -> None:
-    """Raise InvalidToken unless the cluster has IAM authentication enabled.
-
-    Only the root user's tokens work without that option.
-    """
-    if not cluster.options["IAMDatabaseAuthenticationEnabled"]:
-        raise InvalidToken(
-            f"IAM authentication is off for {cluster.name}; switch it on with "
-            "`aws rds modify-db-cluster --enable-iam-database-authentication`"
-        )
+    """Raise InvalidToken unless the cluster has IAM authentication enabled."""
+    if not cluster.options[IAM_AUTHENTICATION]:
+        raise InvalidToken(iam_token.DISABLED)
 
 
 def authorize(context: RdsContext, principal: Principal, resource_id: str, role: str) -> None:

@@ -62,6 +62,7 @@ def configuration(context: RdsContext, proxy: DbProxy) -> tuple[ProxyConfig, lis
         debug_logging=options["DebugLogging"],
         probe_database=DATABASE if engine == POSTGRES else "",
         paused=cluster is not None and cluster.spec.power == ClusterSpec.PAUSED,
+        like_aurora=cluster is None or cluster.state.like_aurora,
     )
     return config, [each for each in logins if isinstance(each, str)]
 

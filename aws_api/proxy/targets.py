@@ -11,6 +11,7 @@ from aws_api.proxy.supervisor import Supervisor
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.describe import at
 from aws_api.rds.inventory import Inventory
+from aws_api.rds.networking import require_vpc
 from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Instance
 from aws_api.wire.errors import AwsError
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
@@ -61,6 +62,7 @@ async def register(supervisor: Supervisor, context: RdsContext, parameters: Para
         )
     if cluster.status == DELETING:
         raise AwsError("InvalidDBClusterStateFault", f"{cluster.name} is being deleted.")
+    require_vpc(context, cluster, "RDS Proxy")
     context.records.put(replace(group, target=cluster.resource_id, updated_at=context.clock()))
     return {"DBProxyTargets": _targets(cluster, {"State": "REGISTERING"})}
 

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from aws_api import names
-from aws_api.rds import backup_deletions, describe, master_user, provisioning, restore_windows
+from aws_api.rds import backup_deletions, describe, provisioning, restore_windows
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.conversion import taken_of
 from aws_api.rds.filters import matches
@@ -58,8 +58,7 @@ async def _back_up(
     times = [each.created_at for each in (cluster, *taken)]
     if days and all(abs(context.clock() - each) >= _DAY_S for each in times):
         spec = snapshot_spec(context, inventory, cluster, "%Y-%m-%d-%H-%M")
-        password = master_user.password_at(context, inventory, cluster, context.clock())
-        await provisioning.create_snapshot(context, spec, password)
+        await provisioning.create_snapshot(context, spec)
 
 
 def snapshot_spec(

@@ -18,6 +18,7 @@ from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches
 from aws_api.rds.inventory import Inventory
 from aws_api.rds.major_upgrade import OF_THE_VERSION, changes_major, postponed
+from aws_api.rds.networking import require_vpc
 from aws_api.rds.parameter_groups import CLUSTER, INSTANCE, check_group, check_name_case
 from aws_api.rds.refusals import require_runtime
 from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Instance, key_of
@@ -62,6 +63,7 @@ async def create(context: RdsContext, parameters: Parameters) -> Result:
         require_runtime(inventory)
         blue = _source(inventory, parameters["Source"])
         context.check_status(blue, AVAILABLE)
+        require_vpc(context, blue, "A blue/green deployment")
         if any(_stored(each)["name"] == name for each in _deployed(inventory)):
             message = f"A blue/green deployment named {name} already exists."
             raise AwsError("BlueGreenDeploymentAlreadyExistsFault", message)

@@ -99,9 +99,7 @@ async def create(context: RdsContext, parameters: Parameters) -> Result:
         async def add(cluster: Cluster) -> None:
             await instances.add(context, cluster, identifier, {"DBInstanceClass": SERVERLESS})
 
-        await provisioning.create_cluster(
-            context, spec, "", managed=False, needs_setup=False, then=add
-        )
+        await provisioning.create_cluster(context, spec, then=add)
     inventory = await context.inventory()
     return {"Branch": _describe(context, inventory, _find(inventory, root, parameters[_NAME]))}
 

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from copy import deepcopy
 from dataclasses import replace
-from functools import partial
 from typing import Any, Final
 
 from aws_api import names
@@ -14,11 +13,14 @@ from aws_api.rds import (
     backups,
     branches,
     describe,
+    express,
     instances,
     maintenance,
     major_upgrade,
+    master_login,
     master_user,
     monitoring,
+    networking,
     options,
     provisioning,
     sizes,
@@ -37,7 +39,6 @@ from aws_api.rds.options import SCALING
 from aws_api.rds.parameter_groups import CLUSTER, INSTANCE, check_group, replace_group
 from aws_api.rds.refusals import (
     require_monitoring_role,
-    require_primary,
     require_runtime,
 )
 from aws_api.rds.resources import AVAILABLE, DELETING, RESTORE_FAILED, STOPPED, Cluster
@@ -48,7 +49,7 @@ from boreal.engines import MYSQL
 from boreal.errors import BorealError
 from boreal.migration.record import record_of
 from boreal.model.identifiers import aurora_version_of
-from boreal.names import FIRST, MASTER_USER
+from boreal.names import FIRST
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 
 _NAME: Final = "DBClusterIdentifier"
@@ -59,6 +60,9 @@ _MODIFIED_WITHIN_S: Final = 20.0
 
 async def create(context: RdsContext, parameters: Parameters) -> Result:
     """Handle CreateDBCluster: create an empty cluster, a global cluster's member or a replica."""
+    parameters = dict(parameters)
+    if parameters.pop(express.PARAMETER, False):
+        return await express.create(context, parameters)
     if parameters.get("GlobalClusterIdentifier") or parameters.get(members.REPLICATION_SOURCE):
         return await members.create(context, parameters)
     return await provisioning.create_empty(context, parameters)
@@ -104,7 +108,9 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
     given = {name: value for name, value in given.items() if name not in later}
     members.check_change(cluster, given)
     _check_scaling(inventory, cluster, given)
-    new_password = _new_password(context, cluster, parameters)
+    changed = replace(cluster, options={**cluster.options, **given})
+    networking.check_change(context, cluster, changed.options, parameters)
+    credentials = master_login.changed(context, cluster, changed.options, parameters)
 
     def dependent(spec: ClusterSpec) -> dict[str, Any]:
         """Compute the monitoring and storage type changes from the options now in `spec`, which a
@@ -116,7 +122,6 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
 
     # Before the group is applied.
     require_monitoring_role(context, dependent(cluster.spec), *(x.name for x in cluster.instances))
-    changed = replace(cluster, options={**cluster.options, **given})
     if options.CLUSTER_GROUP in given or changed.family is not cluster.family:
         await replace_group(context, cluster, changed)
     if upgrade:
@@ -136,19 +141,28 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
 
     cluster = await context.update(cluster, change)
     master_user.follow_rename(context, cluster)
-    if new_password:
-        password, managed = new_password
+    return await _finish_change(context, cluster, credentials)
+
+
+async def _finish_change(
+    context: RdsContext, cluster: Cluster, credentials: master_user.Credentials | None
+) -> Result:
+    """Store any new credentials, wait for the changes, and build ModifyDBCluster's response."""
+    if credentials:
         user = (cluster.name, cluster.master_username)
-        master_user.store_password(context, cluster.key, *user, password, managed=managed)
+        master_user.store_credentials(context, cluster.key, *user, credentials)
         context.changed.set()
     # The status stays `available`, so clients have nothing else to wait for. After a failure the
     # reconcilers go on.
     with suppress(TimeoutError, BorealError):
         async with asyncio.timeout(_MODIFIED_WITHIN_S):
             await context.control.catalog.wait(cluster.spec, bool, "the change")
-            if new_password:
+            if credentials:
                 await master_user.reconcile(context, cluster)
-    return {"DBCluster": await describe.cluster(context, cluster)}
+    shown = await describe.cluster(context, cluster)
+    if credentials and credentials.managed:
+        shown["MasterUserSecret"] = master_user.describe_secret(context, cluster, just_stored=True)
+    return {"DBCluster": shown}
 
 
 def _store(context: RdsContext, spec: ClusterSpec, cluster: Cluster, given: Parameters) -> None:
@@ -217,54 +231,6 @@ def _check_upgrade(context: RdsContext, cluster: Cluster, parameters: Parameters
         check_group(context, CLUSTER, group, family)
 
 
-def _new_password(
-    context: RdsContext, cluster: Cluster, parameters: Parameters
-) -> tuple[str, bool] | None:
-    """The password that ModifyDBCluster asks for, and whether a secret is to hold it."""
-    secret = context.private(cluster.key).secret
-    if cluster.spec.HasField("origin") and "MasterUserPassword" in parameters:
-        # On AWS a restored cluster has no secret, so scripts simply set its password.
-        parameters = {"ManageMasterUserPassword": False, **parameters}
-    _check_password_change(secret, parameters)
-    rotates = parameters.get("RotateMasterUserPassword")
-    starts_managing = parameters.get("ManageMasterUserPassword") and not secret
-    if not ("MasterUserPassword" in parameters or starts_managing or rotates):
-        return None
-    require_primary(cluster, "InvalidParameterCombination", "Change the master password in")
-    if cluster.master_username == MASTER_USER:
-        remedy = "use `aws secretsmanager rotate-secret`" if secret else "use ALTER USER"
-        raise AwsError(
-            "InvalidParameterCombination",
-            f"{MASTER_USER} is the master user of every cluster that `boreal` makes. To change its "
-            f"password, {remedy}.",
-        )
-    return master_user.chosen_password(
-        {"ManageMasterUserPassword": True} if rotates else parameters
-    )
-
-
-def _check_password_change(secret: str, parameters: Parameters) -> None:
-    """Raise AwsError for contradictory password parameters."""
-    manages, given = parameters.get("ManageMasterUserPassword"), "MasterUserPassword" in parameters
-    message = ""
-    if secret and manages is False and not given:
-        message = "Specify the new MasterUserPassword, too."
-    elif secret and manages is None and given:
-        message = (
-            "You can't specify MasterUserPassword for a DB cluster whose password is managed in "
-            "Secrets Manager, unless you turn ManageMasterUserPassword off."
-        )
-    elif parameters.get("RotateMasterUserPassword"):
-        if not secret:
-            message = "There is no secret to rotate: turn ManageMasterUserPassword on."
-        elif not parameters.get("ApplyImmediately"):
-            message = (
-                "You must apply the change immediately when rotating the master user password."
-            )
-    if message:
-        raise AwsError("InvalidParameterCombination", message)
-
-
 async def delete(context: RdsContext, parameters: Parameters) -> Result:
     """Handle DeleteDBCluster: delete a cluster, with a final snapshot if one is asked for."""
     options.accept(parameters, (), (_NAME, "SkipFinalSnapshot", "FinalDBSnapshotIdentifier"))
@@ -274,36 +240,29 @@ async def delete(context: RdsContext, parameters: Parameters) -> Result:
     branches.check_no_branches(inventory, cluster, "InvalidDBClusterStateFault")
     shown = await describe.cluster(context, cluster)
     last = _last_snapshots(context, inventory, cluster, parameters)
-    for each, private in last[1:]:  # the catalog takes only one after the last commit
-        await provisioning.create_snapshot(context, each, **private)
+    for each in last[1:]:  # the catalog takes only one after the last commit
+        await provisioning.create_snapshot(context, each)
     spec, delete_backups = cluster.spec, parameters.get("DeleteAutomatedBackups", True)
     has_backup = spec.backup_retention_days or inventory.archived_as(cluster)
     uid = spec.uid if delete_backups and has_backup else ""
-    with ExitStack() as records:
-        record = partial(provisioning.private_record, context)
-        records.enter_context(record(spec, delete_backups=delete_backups, backup_uid=uid))
-        final = last[0][0] if last else None
-        if final:
-            records.enter_context(record(final, **last[0][1]))
+    with provisioning.private_record(context, spec, delete_backups=delete_backups, backup_uid=uid):
+        final = last[0] if last else None
         await context.control.catalog.delete(spec.name, uid=spec.uid, final_snapshot=final)
     return {"DBCluster": {**shown, "Status": DELETING}}
 
 
 def _last_snapshots(
     context: RdsContext, inventory: Inventory, cluster: Cluster, parameters: Parameters
-) -> list[tuple[ClusterSpec, dict[str, Any]]]:
-    """The snapshots that a deletion takes, each with its private record."""
-    private = {"password": master_user.password_at(context, inventory, cluster, context.clock())}
-    last: list[tuple[ClusterSpec, dict[str, Any]]] = []
+) -> list[ClusterSpec]:
+    """The snapshots that a deletion takes."""
+    last = []
     if given := parameters.get("FinalDBSnapshotIdentifier"):
         provisioning.check_data(cluster)
         name = names.new_identifier("DBClusterSnapshotIdentifier", given)
-        last.append((provisioning.snapshot_spec(context, inventory, cluster, name), private))
+        last.append(provisioning.snapshot_spec(context, inventory, cluster, name))
     if not parameters.get("DeleteAutomatedBackups", True) and cluster.state.volume_id:
-        # It has the last commits even if the store fails now, and keeps the secret's passwords.
-        spec = backups.snapshot_spec(context, inventory, cluster, "%Y-%m-%d-%H-%M-%S")
-        history = master_user.password_history(context, cluster.key)
-        last.append((spec, {**private, "password_history": history}))
+        # It has the last commits even if the store fails now.
+        last.append(backups.snapshot_spec(context, inventory, cluster, "%Y-%m-%d-%H-%M-%S"))
     return last
 
 

@@ -8,11 +8,11 @@ from typing import Any, Final
 
 from aws_api import names, tags
 from aws_api.engines.interface import Family
-from aws_api.rds import auto_upgrade, monitoring, restore_windows, storage_types
+from aws_api.rds import auto_upgrade, master_user, monitoring, restore_windows, storage_types
 from aws_api.rds.attributes import fields_of
 from aws_api.rds.context import RdsContext
 from aws_api.rds.global_database.lookup import member_fields
-from aws_api.rds.options import AUTO_UPGRADE, CLUSTER_GROUP, STANDALONE, WINDOW
+from aws_api.rds.options import AUTO_UPGRADE, CLUSTER_GROUP, IN_VPC, STANDALONE, WINDOW
 from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Database, Instance, Snapshot
 from aws_api.rds.validation import CERTIFICATES
 from boreal.engines import locales
@@ -108,6 +108,8 @@ async def cluster(context: RdsContext, record: Cluster) -> dict[str, Any]:
         "ReadReplicaIdentifiers": [],
         **await member_fields(context, record),
     }
+    if not options.get(IN_VPC, True):
+        shown |= {"DBSubnetGroup": None, "VpcSecurityGroups": []}
     if record.database:
         shown["DatabaseName"] = record.database
     awaited = fields_of(record.spec).upgraded_options.get("EngineVersion", options["EngineVersion"])
@@ -115,8 +117,8 @@ async def cluster(context: RdsContext, record: Cluster) -> dict[str, Any]:
         shown["PendingModifiedValues"] = {"EngineVersion": awaited}
     if record.is_restoring:
         shown["PercentProgress"] = str(_percent_copied(record))
-    if secret := context.private(record.key).secret:
-        shown["MasterUserSecret"] = {"SecretArn": secret, "SecretStatus": "active"}
+    if secret := master_user.describe_secret(context, record):
+        shown["MasterUserSecret"] = secret
     return shown
 
 
@@ -285,7 +287,7 @@ def instance(
 
 def _standalone(context: RdsContext, owner: Cluster) -> dict[str, Any]:
     """The DBInstance fields in which an RDS instance differs from a member of a DB cluster."""
-    placement, secret = owner.state.placement, context.private(owner.key).secret
+    placement = owner.state.placement
     clusters = context.watched.clusters.values() if context.watched else ()
     uid = owner.state.membership.global_uid
     replicas = (x for x in clusters if x.is_secondary and x.state.membership.global_uid == uid)
@@ -296,7 +298,7 @@ def _standalone(context: RdsContext, owner: Cluster) -> dict[str, Any]:
         **owner.options[STANDALONE],
         **{name: owner.options.get(name) for name in _OF_STANDALONE},
         "Endpoint": {**endpoint, "HostedZoneId": "Z0LOCALHOST"} if placement.writer_host else None,
-        "MasterUserSecret": {"SecretArn": secret, "SecretStatus": "active"} if secret else None,
+        "MasterUserSecret": master_user.describe_secret(context, owner),
         "ReadReplicaDBClusterIdentifiers": [each.name for each in replicas if uid],
         "BackupTarget": "region",
         "DedicatedLogVolume": False,

@@ -10,6 +10,7 @@ from aws_api.rds import filters, options
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.integration_status import CREATING, Observed, join, observe, report
 from aws_api.rds.inventory import Inventory
+from aws_api.rds.networking import require_vpc
 from aws_api.rds.parameter_groups import group_values
 from aws_api.rds.refusals import require_primary
 from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Integration
@@ -44,6 +45,7 @@ async def create(context: RdsContext, parameters: Parameters) -> Result:
     """Handle CreateIntegration: start the warehouse, and add the integration to its source."""
     options.accept(parameters, (), ("SourceArn", "TargetArn", "Tags", *_MODIFIABLE))
     cluster, _ = _new_spec(context, await context.inventory(), parameters)
+    require_vpc(context, cluster, "A zero-ETL integration")
     await _require_parameters(context, cluster)  # a refused call starts nothing
     await _start_warehouse(context)
     key = str(uuid.uuid4())

@@ -8,16 +8,15 @@ from __future__ import annotations
 import json
 import secrets
 import uuid
-from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from typing import Final
 
-from aws_api.engines.interface import Engine, MasterUser, WrongPassword
+from aws_api.engines.interface import MasterUser, WrongPassword
 from aws_api.rds.attributes import set_fields
-from aws_api.rds.context import Parameters, RdsContext
+from aws_api.rds.context import RdsContext
 from aws_api.rds.inventory import Inventory
-from aws_api.rds.resources import Cluster, Database, Snapshot
+from aws_api.rds.resources import Cluster
 from aws_api.records import Private, Records, Secret
 from aws_api.secrets import store
 from aws_api.wire.errors import AwsError
@@ -27,70 +26,32 @@ from boreal.names import FIRST, MASTER_USER
 from boreal.observability import logs
 from boreal.security.salted_password import salted
 
-PARAMETERS: Final = ("MasterUserPassword", "ManageMasterUserPassword", "MasterUserSecretKmsKeyId")
+AUTHENTICATION: Final = "MasterUserAuthenticationType"
+BY_IAM: Final = "iam-db-auth"
+"""The `AUTHENTICATION` of a master user that logs in with IAM tokens."""
+PARAMETERS: Final = (
+    *("MasterUserPassword", "ManageMasterUserPassword", "MasterUserSecretKmsKeyId"),
+    AUTHENTICATION,
+)
 _FOLLOWED: Final = "fleet-"
 """The prefix of the version ids with which `follow_first_password` marks its own updates of the
 first cluster's secret.
 """
-_PASSWORD_LENGTH: Final = range(8, 42)
-_NOT_IN_PASSWORDS: Final = frozenset('/"@ ')
 
 _log = logs.Log()
 
 
-def check_username(engine: Engine, name: str) -> str:
-    """Validate a `MasterUsername`, and return it. Raises AwsError."""
-    if not name:
-        raise _missing("MasterUsername")
-    if not engine.usernames.fullmatch(name):
-        raise AwsError("InvalidParameterValue", f"MasterUsername {name} is not valid.")
-    if engine.reserved_usernames.fullmatch(name):
-        raise AwsError("InvalidParameterValue", f"MasterUsername {name} is a reserved word.")
-    return name
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Credentials:
+    """How a call wants the master user to log in. The default changes nothing."""
 
-
-def chosen_password(parameters: Parameters) -> tuple[str, bool]:
-    """The given or a generated password, and whether a secret is to hold it. Raises AwsError."""
-    managed = parameters.get("ManageMasterUserPassword", False)
-    if "MasterUserSecretKmsKeyId" in parameters:
-        raise AwsError(
-            "InvalidParameterCombination",
-            "Leave MasterUserSecretKmsKeyId out: Boreal has no KMS keys. The secret is in a file "
-            "that only its owner may read.",
-        )
-    if managed and "MasterUserPassword" in parameters:
-        raise AwsError(
-            "InvalidParameterCombination",
-            "You can't specify MasterUserPassword when you specify ManageMasterUserPassword.",
-        )
-    if managed:
-        return new_password(), True
-    if "MasterUserPassword" not in parameters:
-        raise _missing("MasterUserPassword")
-    return _check_password(parameters["MasterUserPassword"]), False
-
-
-def _missing(name: str) -> AwsError:
-    message = f"The parameter {name} must be provided and must not be blank."
-    return AwsError("InvalidParameterValue", message)
-
-
-def _check_password(password: str) -> str:
-    if len(password) not in _PASSWORD_LENGTH:
-        short = len(password) < _PASSWORD_LENGTH.start
-        bound = "shorter than 8" if short else "longer than 41"
-        raise AwsError(
-            "InvalidParameterValue",
-            "The parameter MasterUserPassword is not a valid password because it is "
-            f"{bound} characters.",
-        )
-    if _NOT_IN_PASSWORDS.intersection(password) or not password.isprintable():
-        raise AwsError(
-            "InvalidParameterValue",
-            "The parameter MasterUserPassword is not a valid password. Only printable ASCII "
-            "characters besides '/', '@', '\"', ' ' may be used.",
-        )
-    return password
+    password: str = field(default="", repr=False)
+    managed: bool = False
+    """Whether a secret is to hold the password."""
+    kms_key: str = ""
+    """The key to report for a new secret."""
+    authentication: str = ""
+    """The new `AUTHENTICATION`; empty to leave it unchanged."""
 
 
 def new_password() -> str:
@@ -101,22 +62,50 @@ def new_password() -> str:
 # --- the stored password -------------------------------------------------------------------------
 
 
-def store_password(
-    context: RdsContext, key: str, cluster: str, username: str, password: str, *, managed: bool
+def store_credentials(
+    context: RdsContext, key: str, cluster: str, username: str, new: Credentials
 ) -> None:
-    """Store a new master password that the cluster's database has yet to get.
+    """Store new credentials that the cluster's database has yet to get.
 
-    If `managed`, put it in the cluster's secret too, and otherwise delete that secret.
+    A managed password goes into the cluster's secret too. Any other password, and IAM
+    authentication, delete that secret.
     """
-    arn, now = context.private(key).secret if managed else "", context.clock()
-    if managed:
-        new = store.new_managed(context.region, cluster, now)
-        secret = store.find(context.records, arn) if arn else new
-        value = json.dumps({"username": username, "password": password})
+    private, now = context.private(key), context.clock()
+    password, arn = private.password, private.secret
+    if new.managed:
+        secret = store.new_managed(context.region, cluster, now, new.kms_key)
+        secret = store.find(context.records, arn) if arn else secret
+        value = json.dumps({"username": username, "password": new.password})
         context.records.put(replace(store.with_value(secret, value, now), rotated_at=now))
-        arn = secret.arn
-    context.change_private(key, password=password, secret=arn)
+        password, arn = new.password, secret.arn
+    elif new.password or new.authentication == BY_IAM:
+        password, arn = new.password, ""
+    authentication = new.authentication or private.authentication
+    context.change_private(key, password=password, secret=arn, authentication=authentication)
     delete_unused_secrets(context.records)
+
+
+def describe_secret(
+    context: RdsContext, cluster: Cluster, *, just_stored: bool = False
+) -> dict[str, str] | None:
+    """Describe a cluster's managed secret as MasterUserSecret; None if it has none.
+
+    The secret is not `active` while a database lacks its password, nor in the response to the call
+    that has `just_stored` that password.
+    """
+    private = context.private(cluster.key)
+    if not private.secret:
+        return None
+    status, kms_key = "active", ""
+    with suppress(AwsError):  # without its record, the cluster is described all the same
+        secret = store.find(context.records, private.secret)
+        kms_key = secret.kms_key
+        if store.current(secret, store.PENDING):
+            status = "rotating"
+        elif just_stored or (private.password and cluster.instances and not private.needs_setup):
+            status = "creating" if len(secret.versions) == 1 else "rotating"
+    key = store.key_arn(context.region, kms_key)
+    return {"SecretArn": private.secret, "SecretStatus": status, "KmsKeyId": key}
 
 
 def follow_rename(context: RdsContext, cluster: Cluster) -> None:
@@ -133,8 +122,8 @@ def follow_rename(context: RdsContext, cluster: Cluster) -> None:
 def manage_first_password(context: RdsContext) -> None:
     """Put the first cluster's password in a secret, at the first start in containers."""
     if context.deployment.manages_password and not context.private(FIRST).secret:
-        password = context.deployment.password
-        store_password(context, FIRST, FIRST, MASTER_USER, password, managed=True)
+        first = Credentials(password=context.deployment.password, managed=True)
+        store_credentials(context, FIRST, FIRST, MASTER_USER, first)
         context.change_private(FIRST, password="")
 
 
@@ -200,22 +189,7 @@ def owner_of(context: RdsContext, inventory: Inventory | None, secret: Secret) -
     return cluster if cluster and context.private(cluster.key).secret == secret.arn else None
 
 
-def password_at(context: RdsContext, inventory: Inventory, source: Database, unix_s: float) -> str:
-    """The master password that `source` had at `unix_s`, if a secret held it; else empty."""
-    if isinstance(source, Snapshot):
-        # Another front end's snapshot has no record, but its cluster may still have the secret.
-        owners = {each.resource_id: each for each in inventory.clusters.values()}
-        if (cluster := owners.get(source.cluster_resource_id)) is None:
-            return context.private(source.key).password
-        own = context.records.get(Private, source.key)
-        return own.password if own else password_at(context, inventory, cluster, source.created_at)
-    history: Sequence[tuple[float, str]] = password_history(context, source.key)
-    if source.archived and (left := inventory.backups(source.resource_id)):
-        history = context.private(left[-1].key).password_history
-    return next((text for since, text in history if since <= unix_s), "")
-
-
-def password_history(
+def _password_history(
     context: RdsContext, key: str, *, pending: bool = False
 ) -> list[tuple[float, str]]:
     """The passwords in a cluster's secret and when each was stored, the newest first."""
@@ -232,9 +206,9 @@ def password_history(
 
 
 def is_pending(context: RdsContext, cluster: Cluster) -> bool:
-    """Whether the cluster still lacks the master user, its database or its password."""
+    """Whether the cluster still lacks the master user, its database or its way to log in."""
     private = context.private(cluster.key)
-    return private.needs_setup or bool(private.password)
+    return private.needs_setup or bool(private.password or private.authentication)
 
 
 async def reconcile(context: RdsContext, cluster: Cluster) -> bool:
@@ -262,7 +236,7 @@ async def _reconcile(context: RdsContext, cluster: Cluster) -> None:
     key, volume = cluster.key, cluster.state.volume_id
     private = context.private(key)
     if is_pending(context, cluster):
-        await apply(context, cluster, private.password)
+        await apply(context, cluster, private.password, private.authentication)
         if private.needs_setup:
             # In the catalog, so that the archive has it too.
             now = context.clock()
@@ -270,17 +244,21 @@ async def _reconcile(context: RdsContext, cluster: Cluster) -> None:
             context.change_private(key, needs_setup=False)
         if context.private(key).password == private.password:
             context.change_private(key, password="")
+        if context.private(key).authentication == private.authentication:
+            context.change_private(key, authentication="")
     elif private.secret and private.password_volume != volume:
-        if private.password_volume or len(password_history(context, key)) > 1:
+        if private.password_volume or len(_password_history(context, key)) > 1:
             current = store.credentials(context.records, private.secret)
             await apply(context, cluster, current["password"])
         else:  # it never had another password
             context.change_private(key, password_volume=volume)
 
 
-async def apply(context: RdsContext, cluster: Cluster, password: str) -> None:
-    """Create the master user and its database if they are missing, and set the password unless it
-    is empty. Open sessions continue.
+async def apply(
+    context: RdsContext, cluster: Cluster, password: str, authentication: str = ""
+) -> None:
+    """Create the master user and its database if they are missing, and set the password and the
+    `AUTHENTICATION`, unless they are empty. Open sessions continue.
 
     The caller holds the cluster's password lock. Raises BorealError.
     """
@@ -289,6 +267,7 @@ async def apply(context: RdsContext, cluster: Cluster, password: str) -> None:
         password=password,
         database=cluster.database,
         needs_database=context.private(cluster.key).needs_setup,
+        uses_iam=authentication == BY_IAM if authentication else None,
     )
     login = context.login(cluster)
     login = replace(login, password=await _foreign_password(context, cluster) or login.password)
@@ -308,5 +287,5 @@ def _own_passwords(context: RdsContext, cluster: Cluster) -> list[str]:
     one, after a backtrack or in a clone an earlier one.
     """
     keys = (cluster.key, FIRST) if cluster.master_username == MASTER_USER else ()
-    known = (text for key in keys for _, text in password_history(context, key, pending=True))
+    known = (text for key in keys for _, text in _password_history(context, key, pending=True))
     return list(dict.fromkeys(known))

@@ -18,6 +18,9 @@ WINDOW: Final = "PreferredMaintenanceWindow"
 AUTO_UPGRADE: Final = "AutoMinorVersionUpgrade"
 CLUSTER_GROUP: Final = "DBClusterParameterGroupName"
 INSTANCE_GROUP: Final = "DBParameterGroupName"
+IAM_AUTHENTICATION: Final = "IAMDatabaseAuthenticationEnabled"
+IN_VPC: Final = "VPCNetworkingEnabled"
+GATEWAY: Final = "InternetAccessGatewayEnabled"
 RETENTION: Final = "BackupRetentionPeriod"
 """The option for the backup retention in days. A cluster keeps it in
 `ClusterSpec.backup_retention_days`, and a snapshot stores that of its cluster.
@@ -37,6 +40,7 @@ CLUSTER: Final = (
     *("EngineVersion", AUTO_UPGRADE, "EngineLifecycleSupport", "BacktrackWindow"),
     *("EnableIAMDatabaseAuthentication", "EnableHttpEndpoint", "DeletionProtection"),
     *("CopyTagsToSnapshot", "KmsKeyId", "StorageEncrypted", storage_types.OPTION),
+    *("EnableVPCNetworking", "EnableInternetAccessGateway"),
     *(STANDALONE, STANDALONE_RETENTION),
 )
 INSTANCE: Final = (
@@ -49,8 +53,10 @@ CROSS_REGION: Final = ("PreSignedUrl", "SourceRegion")
 proof, because linked regions are one account.
 """
 RESPONSE_NAMES: Final = {
-    "EnableIAMDatabaseAuthentication": "IAMDatabaseAuthenticationEnabled",
+    "EnableIAMDatabaseAuthentication": IAM_AUTHENTICATION,
     "EnableHttpEndpoint": "HttpEndpointEnabled",
+    "EnableVPCNetworking": IN_VPC,
+    "EnableInternetAccessGateway": GATEWAY,
     STANDALONE_RETENTION: RETENTION,
 }
 """Options that responses name differently. They are stored under those names."""
@@ -59,7 +65,7 @@ DEFAULTS: Final[Mapping[str, Any]] = {
     WINDOW: DEFAULT_WINDOW,
     "CopyTagsToSnapshot": False,
     "StorageEncrypted": False,
-    "IAMDatabaseAuthenticationEnabled": False,
+    IAM_AUTHENTICATION: False,
     storage_types.OPTION: storage_types.STANDARD,
     monitoring.MODE: "standard",
 }

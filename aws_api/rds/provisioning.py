@@ -14,7 +14,16 @@ from typing import Any, Final
 
 from aws_api import engines, names
 from aws_api.engines.interface import Engine, Family
-from aws_api.rds import auto_upgrade, describe, master_user, monitoring, options, sizes
+from aws_api.rds import (
+    auto_upgrade,
+    describe,
+    master_login,
+    master_user,
+    monitoring,
+    networking,
+    options,
+    sizes,
+)
 from aws_api.rds.attributes import (
     fields_of,
     set_fields,
@@ -118,6 +127,7 @@ def cluster_spec(
     if name in inventory.clusters:
         raise AwsError(_CLUSTER_EXISTS, f"DB Cluster {name} already exists")
     check_options(context, engine, given)
+    networking.check(context, engine, given, parameters)
     if database := parameters.get("DatabaseName"):
         engine.check_database(database)
     spec = ClusterSpec(
@@ -207,8 +217,8 @@ def _check_free(inventory: Inventory, spec: ClusterSpec) -> None:
 
 @contextmanager
 def private_record(context: RdsContext, spec: ClusterSpec, **private: Any) -> Iterator[None]:
-    """Write the `Private` record, with its passwords, of a cluster or snapshot that the `with`
-    block creates in the catalog or marks for deletion.
+    """Write the `Private` record, with its passwords, of a cluster that the `with` block
+    creates in the catalog or marks for deletion.
     """
     context.creating.add(key_of(spec))
     try:
@@ -243,34 +253,32 @@ async def create_empty(
         parameters,
         given,
         engine,
-        master_username=master_user.check_username(engine, parameters.get("MasterUsername", "")),
+        master_username=master_login.check_username(engine, parameters.get("MasterUsername", "")),
         database=parameters.get("DatabaseName", ""),
     )
     spec.encrypted = given.get("StorageEncrypted", False)
     set_salt(spec, new_salt())  # also for a master user `boreal`, until it has its own password
-    password, managed = master_user.chosen_password(parameters)
-    return await create_cluster(
-        context, spec, password, managed=managed, needs_setup=True, then=then
-    )
+    credentials = master_login.of_new_cluster(context, engine, given, parameters)
+    return await create_cluster(context, spec, credentials, needs_setup=True, then=then)
 
 
 async def create_cluster(
     context: RdsContext,
     spec: ClusterSpec,
-    password: str,
+    credentials: master_user.Credentials | None = None,
     *,
-    managed: bool,
-    needs_setup: bool,
+    needs_setup: bool = False,
     then: Step | None = None,
 ) -> Result:
-    """Create a DB cluster, with a secret for its password if that is `managed`.
+    """Create a DB cluster. Without `credentials`, its master user logs in as in its source.
 
     If its parameter group or the step `then` is refused, it is deleted again.
     """
     fields = fields_of(spec)
     with private_record(context, spec, needs_setup=needs_setup, needs_group=True):
-        user = (fields.name, fields.master_username)
-        master_user.store_password(context, key_of(spec), *user, password, managed=managed)
+        if credentials:
+            user = (fields.name, fields.master_username)
+            master_user.store_credentials(context, key_of(spec), *user, credentials)
         await _create(context, spec)
         cluster = await context.cluster(fields.name)
         try:
@@ -285,15 +293,15 @@ async def create_cluster(
             await context.update(cluster, lambda spec: spec.ClearField("deletion_protection"))
             await context.control.catalog.delete(spec.name, uid=cluster.spec.uid)
             raise
-    return {"DBCluster": {**await describe.cluster(context, cluster), "Status": "creating"}}
+    shown = {**await describe.cluster(context, cluster), "Status": "creating"}
+    if secret := master_user.describe_secret(context, cluster, just_stored=True):
+        shown["MasterUserSecret"] = secret
+    return {"DBCluster": shown}
 
 
-async def create_snapshot(
-    context: RdsContext, spec: ClusterSpec, password: str, **private: Any
-) -> Result:
-    """Take a snapshot. `password` is the master user's at that time, if a secret held it."""
-    with private_record(context, spec, password=password, **private):
-        await _create(context, spec)
+async def create_snapshot(context: RdsContext, spec: ClusterSpec) -> Result:
+    """Take a snapshot."""
+    await _create(context, spec)
     snapshot = (await context.inventory()).snapshot(fields_of(spec).name)
     status = "copying" if snapshot.copied_from else "creating"
     return {"DBClusterSnapshot": {**describe.snapshot(context, snapshot), "Status": status}}

@@ -7,7 +7,7 @@ from dataclasses import replace
 from datetime import datetime
 from typing import Any, Final
 
-from aws_api.rds import master_user, monitoring, options, provisioning, restore_windows, snapshots
+from aws_api.rds import monitoring, options, provisioning, restore_windows, snapshots
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.inventory import Inventory
 from aws_api.rds.refusals import naming_import, require_runtime
@@ -155,7 +155,7 @@ async def _restore(
 ) -> Result:
     """Create a DB cluster from an origin, with its source's databases, users and passwords.
 
-    If a secret held the master password at that time, the new cluster gets its own secret with it.
+    As on AWS, no secret holds the new cluster's master password.
     """
     source = _as_of(source, origin)
     if provisioning.upgraded_family(source, given).catalog_major != source.family.catalog_major:
@@ -183,13 +183,5 @@ async def _restore(
         backup = inventory.archived_as(source)  # a fleet may encrypt all of its clusters
         encrypted = backup.master_key if backup else source.options["StorageEncrypted"]
         spec.encrypted = bool(encrypted or (source.archived and encryption))
-    as_of = origin.unix_us / 1e6 or context.clock()
-    password = master_user.password_at(context, inventory, source, as_of)
-    return await provisioning.create_cluster(
-        context,
-        spec,
-        password,
-        managed=bool(password),
-        needs_setup=database != source.database,
-        then=then,
-    )
+    needs_setup = database != source.database
+    return await provisioning.create_cluster(context, spec, needs_setup=needs_setup, then=then)

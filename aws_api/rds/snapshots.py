@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from aws_api import names
-from aws_api.rds import backups, describe, master_user, options, provisioning
+from aws_api.rds import backups, describe, options, provisioning
 from aws_api.rds.attributes import set_fields, set_options
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches
@@ -27,8 +27,7 @@ async def create(context: RdsContext, parameters: Parameters) -> Result:
     provisioning.check_data(cluster)
     name, tags = names.new_identifier(_NAME, parameters[_NAME]), given_tags(parameters) or None
     spec = provisioning.snapshot_spec(context, inventory, cluster, name, tags=tags)
-    password = master_user.password_at(context, inventory, cluster, context.clock())
-    return await provisioning.create_snapshot(context, spec, password)
+    return await provisioning.create_snapshot(context, spec)
 
 
 async def copy(context: RdsContext, parameters: Parameters) -> Result:
@@ -49,11 +48,7 @@ async def copy(context: RdsContext, parameters: Parameters) -> Result:
     if region:
         spec.origin.source_region, spec.encrypted = region, source.spec.encrypted
         set_fields(spec, copied_from=names.arn(region, "cluster-snapshot", source.name))
-    # A secret stays in its region.
-    password = (
-        "" if region else master_user.password_at(context, inventory, source, context.clock())
-    )
-    return await provisioning.create_snapshot(context, spec, password)
+    return await provisioning.create_snapshot(context, spec)
 
 
 def _source_region(context: RdsContext, parameters: Parameters, given: str) -> str:

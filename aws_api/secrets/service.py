@@ -154,6 +154,8 @@ class SecretsManager:
             shown["Tags"] = tags.listed(secret.tags)
         if secret.cluster:
             shown |= {"OwningService": "rds", **self._rotation.describe(secret)}
+        if secret.kms_key:
+            shown["KmsKeyId"] = store.key_arn(self._context.region, secret.kms_key)
         if secret.deleted_at:
             shown["DeletedDate"] = at(secret.deleted_at)
         return shown

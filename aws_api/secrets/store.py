@@ -152,7 +152,7 @@ def current(secret: Secret, stage: str) -> str | None:
     return next((name for name, each in secret.versions.items() if stage in each["stages"]), None)
 
 
-def new_managed(region: str, cluster: str, now: float) -> Secret:
+def new_managed(region: str, cluster: str, now: float, kms_key: str = "") -> Secret:
     """Create the secret, still without a value, for a DB cluster's master password."""
     owner = names.database_arn(region, cluster)
     kind = names.kind_of(owner)
@@ -162,10 +162,21 @@ def new_managed(region: str, cluster: str, now: float) -> Secret:
         f"rds!{kind}-{uuid.uuid4()}",
         now,
         cluster=cluster,
+        kms_key=kms_key,
         rotate_after_days=7,
         description=f"The password of the master user of a DB {noun}: {names.plain(owner)}",
         tags={f"aws:rds:primaryDB{noun.title()}Arn": owner},
     )
+
+
+def key_arn(region: str, given: str) -> str:
+    """The ARN of a KMS key that is `given` by its ARN, alias or id; if empty, the default key's."""
+    if given.startswith("arn:"):
+        return given
+    if given.startswith("alias/"):
+        return f"arn:aws:kms:{region}:{names.ACCOUNT}:{given}"
+    key = given or uuid.uuid5(uuid.NAMESPACE_URL, f"{region}/aws/secretsmanager")
+    return f"arn:aws:kms:{region}:{names.ACCOUNT}:key/{key}"
 
 
 def credentials(records: Records, given: str) -> Mapping[str, str]:

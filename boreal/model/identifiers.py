@@ -44,6 +44,11 @@ def chosen_database(spec: ClusterSpec) -> str:
     return str(_aws_fields(spec).get("database") or "")
 
 
+def has_iam_authentication(spec: ClusterSpec) -> bool:
+    """Whether IAM database authentication has been enabled for a cluster through the AWS API."""
+    return _options(spec).get("IAMDatabaseAuthenticationEnabled") is True
+
+
 def aurora_version_of(spec: ClusterSpec) -> str:
     """The version of Aurora MySQL in a cluster's `EngineVersion`, such as 3.08.2; else empty."""
     return aurora_versions.parse(_engine_version(spec))

@@ -27,6 +27,11 @@ MAX_BYTES = 4096
 """The size limit of a token. Real ones have 300 to 1,500 bytes."""
 LIFETIME = timedelta(minutes=15)
 """Upper bound on a token's X-Amz-Expires."""
+DISABLED = (
+    "IAM authentication is off for this cluster; turn it on with "
+    "`aws rds modify-db-cluster --db-cluster-identifier NAME --enable-iam-database-authentication`"
+)
+"""The reason for refusing a valid token of a cluster without IAM authentication."""
 _SERVICE = "rds-db"
 _TOKEN = re.compile(r"(?P<address>[\w.:\[\]-]+:\d+)/?\?(?P<query>[!-\"$-~]+)", re.ASCII)
 

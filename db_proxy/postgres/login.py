@@ -6,6 +6,7 @@ import asyncio
 import hashlib
 import hmac
 import secrets
+from collections.abc import Iterable
 from typing import Final, cast
 
 from boreal.rpc.generated.proxy_pb2 import ProxyLogin
@@ -24,6 +25,20 @@ _APPLICATION: Final = b"application_name"
 _TLS_HANDSHAKE: Final = b"\x16"
 """The first byte of a TLS handshake, which a client with sslnegotiation=direct begins with."""
 _FALSE: Final = (b"false", b"off", b"no", b"0")
+_SUPPORTED: Final = frozenset(
+    {
+        *(b"user", b"database", _APPLICATION, b"client_encoding"),
+        *(b"datestyle", b"timezone", b"extra_float_digits", b"search_path"),
+    }
+)
+"""The startup parameters that AWS's proxy takes, in lower case. `aws_api.refusals.access` has the
+source.
+"""
+_REMEDY: Final = (
+    "Use ALTER ROLE ... SET or the proxy's InitQuery. To allow it here, run "
+    "`boreal settings boreal.like_aurora=0`."
+)
+_MAX_LOGGED_REFUSALS: Final = 100
 
 
 async def serve(endpoint: Endpoint, raw: RawSocket) -> None:
@@ -46,6 +61,7 @@ async def serve(endpoint: Endpoint, raw: RawSocket) -> None:
             if code == wire.CANCEL_REQUEST:
                 return await _cancel(endpoint, body)
             parameters = _parameters(client, code, body)
+            _check_settings(endpoint, session_id, parameters)
             user = parameters.pop(b"user")
             await _authenticate(
                 endpoint, client, endpoint.shared.credentials.login_of(user, tls=tls)
@@ -105,6 +121,23 @@ def _parameters(client: Connection, code: int, body: bytes) -> dict[bytes, bytes
         listed = len(unknown).to_bytes(4) + b"".join(name + b"\0" for name in unknown)
         client.write(wire.message(wire.NEGOTIATE_VERSION, wire.PROTOCOL_3.to_bytes(4) + listed))
     return {name: value for name, value in parameters.items() if name not in unknown}
+
+
+def _check_settings(endpoint: Endpoint, session_id: int, names: Iterable[bytes]) -> None:
+    """Raise Rejection for a startup parameter that AWS's proxy refuses, or only log it once if the
+    cluster has boreal.like_aurora=0.
+    """
+    logged = endpoint.shared.logged_refusals
+    for name in (each for each in names if each.lower() not in _SUPPORTED):
+        shown = name[:63].decode(errors="replace")
+        what = "command-line options" if name == b"options" else f"the option {shown}"
+        # AWS's words and apostrophe, which some programs match before they retry without options.
+        message = f"Feature not supported: RDS Proxy currently doesn\u2019t support {what}."
+        if endpoint.shared.config.like_aurora:
+            raise Rejection(NOT_SUPPORTED, f"{message} {_REMEDY}")
+        if what not in logged and len(logged) < _MAX_LOGGED_REFUSALS:
+            logged.add(what)
+            endpoint.log("WARN", session_id, f"Aurora would refuse this login. {message}")
 
 
 async def _ask(client: Connection, step: int, data: bytes = b"") -> bytes:

@@ -26,6 +26,7 @@ class ReportedEndpoints:
     def __init__(self, rds, cluster, authority, dial=lambda host, port: (host, port)):
         """`dial` gives the address and port at which this machine reaches an endpoint."""
         self._rds, self._cluster, self._authority, self._dial = rds, cluster, str(authority), dial
+        rds.modify_db_cluster(DBClusterIdentifier=cluster, EnableIAMDatabaseAuthentication=True)
         (self.described,) = rds.describe_db_clusters(DBClusterIdentifier=cluster)["DBClusters"]
         self._is_mysql = self.described["Engine"] == "aurora-mysql"
 

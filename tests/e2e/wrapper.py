@@ -9,6 +9,7 @@ from pathlib import Path
 
 from tests.e2e.roles import settled
 from tests.support.command import BOREAL
+from tests.support.iam_authentication import enable_iam_authentication
 from tests.support.waiting import TIMEOUT_S
 
 _PROGRAM = Path(__file__).with_name("wrapper_by_name.py")
@@ -18,6 +19,7 @@ _PROGRAM = Path(__file__).with_name("wrapper_by_name.py")
 def followed_by_name(cluster, iam_user):
     """The wrapper connects by name before the block, and must follow the block's failover."""
     settled(cluster)
+    enable_iam_authentication(cluster.config)
     former, authority = cluster.writer_name(), cluster.config.fleet.tls_dir / "ca.crt"
     command = [BOREAL, "exec", f"--data-dir={cluster.directory}", "--", sys.executable, "-P"]
     with subprocess.Popen(

@@ -25,6 +25,7 @@ def test_a_root_keys_token_opens_only_the_cluster_that_it_names(k8s):
         token = rds.generate_db_auth_token(host, port, "jane")
         return k8s.query("boreal-writer", "select user::text", user="jane", password=token)
 
+    rds.modify_db_cluster(DBClusterIdentifier="main", EnableIAMDatabaseAuthentication=True)
     k8s.query("boreal-writer", "create role jane login; grant rds_iam to jane")
     for host in ("boreal-writer.boreal.svc", "main.cluster-boreal.us-west-2.rds.amazonaws.com"):
         assert log_in(host) == [("jane",)]

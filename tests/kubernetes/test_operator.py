@@ -130,7 +130,7 @@ def test_the_first_commands_of_an_aurora_user(k8s):
         "--serverless-v2-scaling-configuration MinCapacity=0.5,MaxCapacity=16 "
         "--vpc-security-group-ids sg-0abc123 --db-subnet-group-name prod-private "
         "--storage-encrypted --kms-key-id alias/aurora --backup-retention-period 14 "
-        "--deletion-protection --enable-http-endpoint"
+        "--deletion-protection --enable-http-endpoint --enable-iam-database-authentication"
     )["DBCluster"]
     rds = account.client("rds")
     for role in ("writer", "reader"):

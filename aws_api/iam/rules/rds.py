@@ -11,6 +11,7 @@ from aws_api import names
 from aws_api.iam.rules import proxy, secrets
 from aws_api.iam.rules.call import Call, Permission, Rule, anywhere
 from aws_api.proxy.model import KINDS as PROXY_KINDS
+from aws_api.rds import express
 from aws_api.rds.inventory import Inventory
 from aws_api.rds.maintenance import names_instance
 from aws_api.rds.refusals import OF_ANY_REGION
@@ -110,6 +111,14 @@ def _creating(parameter: str, call: Call) -> Iterator[Permission]:
     yield from _named(call)
 
 
+def _create_cluster(call: Call) -> Iterator[Permission]:
+    """The permissions for CreateDBCluster, which with express configuration creates an instance."""
+    yield from _creating("DBClusterIdentifier", call)
+    if call.parameters.get(express.PARAMETER):
+        writer = express.writer_of(names.plain(call.parameters["DBClusterIdentifier"]))
+        yield call.on(_arn(call, "db", writer), operation="CreateDBInstance")
+
+
 def _listing(parameter: str, call: Call) -> Iterator[Permission]:
     """The permissions for a Describe call whose identifier is `parameter`.
 
@@ -195,15 +204,12 @@ def _on_deployment(operation: str, call: Call) -> Iterator[Permission]:
 
 def _restore_to_time(call: Call) -> Iterator[Permission]:
     yield from _creating("DBClusterIdentifier", call)
-    if "SourceDBClusterIdentifier" in call.parameters:
-        source = _watched(call).cluster(call.parameters["SourceDBClusterIdentifier"])
-    else:
+    if "SourceDBClusterIdentifier" not in call.parameters:
         source = _watched(call).restorable(call.parameters.get("SourceDbClusterResourceId", ""))
         if source.archived:
             yield call.on(call.arn("cluster-auto-backup", source.resource_id))
         else:
             yield call.on(names.database_arn(call.context.region, source.name))
-    yield from _copying_password(call, source)
 
 
 def _restore_snapshot(call: Call) -> Iterator[Permission]:
@@ -224,23 +230,6 @@ def _restoring(call: Call, snapshot: Snapshot) -> Iterator[Permission]:
         kind = "snapshot" if snapshot.is_standalone else "cluster-snapshot"
         arn = call.arn(kind, snapshot.name.removeprefix(names.STANDALONE))
         yield replace(call.on(arn), needs_allow=False)
-    if source := _by_resource_id(call, snapshot.cluster_resource_id):
-        yield from _copying_password(call, source)
-
-
-def _copying_password(call: Call, source: Cluster) -> Iterator[Permission]:
-    """The permission to read the source's master secret, for a restore that copies its password.
-
-    A Deny on the source's secret would not cover the new secret. No Allow is needed: policies
-    written for AWS have none.
-    """
-    if secret := call.context.private(source.key).secret:
-        yield replace(secrets.to_read(call.context, secret), needs_allow=False)
-
-
-def _by_resource_id(call: Call, resource_id: str) -> Cluster | None:
-    clusters = _watched(call).clusters.values()
-    return next((each for each in clusters if each.resource_id == resource_id), None)
 
 
 def _watched(call: Call) -> Inventory:
@@ -305,7 +294,7 @@ RULES: Final[Mapping[str, Rule]] = {
     **proxy.RULES,
     "AddRoleToDBCluster": _add_role,
     "RemoveRoleFromDBCluster": _named,
-    "CreateDBCluster": partial(_creating, "DBClusterIdentifier"),
+    "CreateDBCluster": _create_cluster,
     "RestoreDBClusterFromSnapshot": _restore_snapshot,
     "RestoreDBClusterToPointInTime": _restore_to_time,
     "CreateDBInstance": partial(_creating, "DBInstanceIdentifier"),

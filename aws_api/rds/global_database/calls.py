@@ -12,6 +12,7 @@ from aws_api.rds import describe, options
 from aws_api.rds.attributes import set_options
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.global_database import lookup, model
+from aws_api.rds.networking import require_vpc
 from aws_api.rds.resources import AVAILABLE, Cluster
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
@@ -45,6 +46,7 @@ async def create(context: RdsContext, parameters: Parameters) -> Result:
         region = names.region_of(given) or context.region
         source = (await lookup.inventory_of(context, region)).cluster(given)
         _check_source(source, parameters)
+        require_vpc(context, source, "A global cluster")
         with_primary(record, region, source)
     else:
         await lookup.inventory_of(context, context.region)

@@ -17,6 +17,7 @@ from aws_api.rds.attributes import (
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.global_database import lookup, model
 from aws_api.rds.global_database.calls import NAME, with_primary
+from aws_api.rds.networking import require_vpc
 from aws_api.rds.refusals import OUTSIDE, naming_import, require_runtime
 from aws_api.rds.resources import AVAILABLE, Cluster
 from aws_api.wire.errors import AwsError
@@ -88,6 +89,7 @@ async def _create_primary(
             set_options(changed, {"EngineVersion": cluster.options["EngineVersion"]})
             model.note_identifier(changed, cluster.name, cluster.spec.name)
 
+        require_vpc(context, cluster, "A global cluster")
         with lookup.refusals():
             await lookup.update(context, record, change)
             await context.control.regions.add_primary(record.name, cluster.spec.name)
@@ -222,7 +224,7 @@ async def _join(context: RdsContext, record: GlobalCluster, spec: ClusterSpec) -
     note = partial(model.note_identifier, identifier=identifier, catalog_name=spec.name)
     await lookup.update(context, record, note)
     spec.origin.global_cluster = record.name
-    return await provisioning.create_cluster(context, spec, "", managed=False, needs_setup=False)
+    return await provisioning.create_cluster(context, spec)
 
 
 def check_change(cluster: Cluster, given: Parameters) -> None:

@@ -61,8 +61,8 @@ async def _create(
             await instances.add(context, cluster, name, of_instance)
 
         with translation.errors():
-            await create_cluster(context, of_cluster, then=add)
-    return await _described(context, name)
+            created = await create_cluster(context, of_cluster, then=add)
+    return _with_secret(await _described(context, name), created)
 
 
 async def modify(context: RdsContext, parameters: Parameters) -> Result:
@@ -79,8 +79,14 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
         name = instances.free_name(await context.inventory(), new)
         of_cluster[clusters.NEW_NAME] = names.STANDALONE + name
     with translation.errors():
-        await clusters.modify(context, {**of_cluster, _CLUSTER: owner.name})
-    return await instances.modify(context, of_instance)
+        modified = await clusters.modify(context, {**of_cluster, _CLUSTER: owner.name})
+    return _with_secret(await instances.modify(context, of_instance), modified)
+
+
+def _with_secret(result: Result, of_cluster: Result) -> Result:
+    """Give an RDS instance's response the secret, and so its status, of its cluster's response."""
+    secret = of_cluster["DBCluster"].get("MasterUserSecret")
+    return {"DBInstance": {**result["DBInstance"], "MasterUserSecret": secret}}
 
 
 async def delete(context: RdsContext, parameters: Parameters) -> Result:

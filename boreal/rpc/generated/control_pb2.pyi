@@ -864,12 +864,15 @@ class ComputeHeartbeatResponse(_message.Message):
     LOCALE_FIELD_NUMBER: _builtins.int
     HOST_NAMES_FIELD_NUMBER: _builtins.int
     AURORA_VERSION_FIELD_NUMBER: _builtins.int
+    IAM_AUTHENTICATION_FIELD_NUMBER: _builtins.int
     BUILD_FIELD_NUMBER: _builtins.int
     REBOOT_FIELD_NUMBER: _builtins.int
     locale: _builtins.str
     """ClusterSpec.locale"""
     aurora_version: _builtins.str
     """of MySQL, as its user asked for it, such as 3.08.2; may be empty"""
+    iam_authentication: _builtins.bool
+    """the cluster's EnableIAMDatabaseAuthentication"""
     build: _builtins.str
     """In containers: the version to run. If it is among `builds`, a server of another one restarts."""
     reboot: _builtins.bool
@@ -919,12 +922,13 @@ class ComputeHeartbeatResponse(_message.Message):
         locale: _builtins.str = ...,
         host_names: _abc.Iterable[_builtins.str] | None = ...,
         aurora_version: _builtins.str = ...,
+        iam_authentication: _builtins.bool = ...,
         build: _builtins.str = ...,
         reboot: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["capacity", b"capacity", "global_view", b"global_view", "identity", b"identity", "order", b"order"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["aurora_version", b"aurora_version", "build", b"build", "capacity", b"capacity", "global_view", b"global_view", "host_names", b"host_names", "identity", b"identity", "instances", b"instances", "locale", b"locale", "members", b"members", "order", b"order", "reboot", b"reboot", "settings", b"settings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["aurora_version", b"aurora_version", "build", b"build", "capacity", b"capacity", "global_view", b"global_view", "host_names", b"host_names", "iam_authentication", b"iam_authentication", "identity", b"identity", "instances", b"instances", "locale", b"locale", "members", b"members", "order", b"order", "reboot", b"reboot", "settings", b"settings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

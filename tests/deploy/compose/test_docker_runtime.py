@@ -56,7 +56,7 @@ def create_by_auroras_first_commands(cluster: ComposedCluster) -> None:
         "MaxCapacity=16 --master-username dbadmin --manage-master-user-password "
         "--vpc-security-group-ids sg-0abc123 --db-subnet-group-name prod-private "
         "--storage-encrypted --kms-key-id alias/aurora --backup-retention-period 14 "
-        "--deletion-protection --enable-http-endpoint"
+        "--deletion-protection --enable-http-endpoint --enable-iam-database-authentication"
     )
     for name in ("prod-app-writer", "prod-app-reader"):
         account.aws(

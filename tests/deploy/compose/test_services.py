@@ -87,6 +87,7 @@ def test_a_token_lets_in(running: Running) -> None:
     cluster = running.cluster
     cluster.query("create role jane login; grant rds_iam to jane")
     rds = cluster.account().client("rds")
+    rds.modify_db_cluster(DBClusterIdentifier="main", EnableIAMDatabaseAuthentication=True)
     where = conninfo_to_dict(cluster.dsn)
     token = rds.generate_db_auth_token(where["host"], int(str(where["port"])), "jane")
     dsn = make_conninfo(cluster.dsn, user="jane", password=token, sslmode="require")

@@ -141,8 +141,8 @@ def test_a_deleted_cluster_is_restored_to_a_time_and_then_deleted_for_good(fleet
         user.restore(again, backup, RestoreToTime=created["ClusterCreateTime"])
     user.restore(again, backup, RestoreToTime=then)
     assert user.start(again)["StorageEncrypted"]
-    assert user.password(again) == first_password
-    assert user.sql(again, "select n from t") == [1]
+    assert "MasterUserSecret" not in described(rds, again)
+    assert user.sql(again, "select n from t", first_password) == [1]
     user.check_own_login(again)
 
     rds.delete_db_cluster_automated_backup(DbClusterResourceId=backup["DbClusterResourceId"])
@@ -251,10 +251,10 @@ def test_a_time_before_the_nodes_history_comes_from_the_archive_unless_that_is_d
         earliest = described(user.rds, "app")["EarliestRestorableTime"]
         assert restore("then", then).HasField("archive")
         assert user.start("then")["StorageEncrypted"]
-        assert user.sql("then", "select n from t") == [1]
+        assert user.sql("then", "select n from t", user.password("app")) == [1]
         restore("earliest", earliest)
         user.start("earliest")
-        assert user.sql("earliest", "select current_user") == ["anna"]
+        assert user.sql("earliest", "select current_user", user.password("app")) == ["anna"]
 
         volume = cluster_of(fleet, "app").entry().state.volume_id
         for part in fleet.directory.glob(f"replicator/archive/volumes/{volume}/parts/*"):

@@ -15,7 +15,7 @@ import psutil
 import psycopg
 import pytest
 from botocore.exceptions import ClientError
-from psycopg.conninfo import make_conninfo
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from aws_api.records import Records, Secret
 from boreal.model.identifiers import identifier_of
@@ -81,7 +81,8 @@ def dsn(secrets, app):
     """Builds the master user's connection string from nothing but the API's responses."""
 
     def build(of=app, **more):
-        stored = secrets.get_secret_value(SecretId=of["MasterUserSecret"]["SecretArn"])
+        # A restored cluster has no secret of its own.
+        stored = secrets.get_secret_value(SecretId=app["MasterUserSecret"]["SecretArn"])
         login = json.loads(stored["SecretString"])
         where = {"host": of["Endpoint"], "port": of["Port"], "sslmode": "require"}
         where |= {"user": login["username"], "password": login["password"]}
@@ -318,8 +319,9 @@ def test_earlier_states_come_back_with_working_passwords(rds, secrets, app, dsn,
     for name in ("of-snapshot", "of-then"):
         add_instance(rds, name)
     rds.backtrack_db_cluster(**APP, BacktrackTo=before)
-    for name in ("of-snapshot", "of-then", "prod-app"):
-        assert ask("select n from kept", of=available(rds, name)) == [(1,)], name
+    former = {"password": conninfo_to_dict(old_login)["password"]}
+    for name, login in {"of-snapshot": former, "of-then": former, "prod-app": {}}.items():
+        assert ask("select n from kept", of=available(rds, name), **login) == [(1,)], name
     restored = described(rds, "of-then")
     rds.modify_db_cluster(DBClusterIdentifier="of-then", MasterUserPassword="correct-horse")
     assert "MasterUserSecret" not in described(rds, "of-then")
@@ -327,6 +329,32 @@ def test_earlier_states_come_back_with_working_passwords(rds, secrets, app, dsn,
     deleted(rds, "of-snapshot")
     deleted(rds, "of-then")
     rds.delete_db_cluster_snapshot(DBClusterSnapshotIdentifier="copied")
+
+
+def test_the_master_user_of_an_express_cluster_logs_in_by_token_until_it_gets_a_password(rds):
+    def user_of(password):
+        where = {"host": quick["Endpoint"], "port": quick["Port"], "sslmode": "require"}
+        with psycopg.connect(**where, user="postgres", password=password) as session:
+            return session.execute("select system_user").fetchone()[0]
+
+    named = {"DBClusterIdentifier": "quick"}
+    rds.create_db_cluster(**named, **ENGINE, WithExpressConfiguration=True)
+    quick = available(rds, "quick")
+    token = rds.generate_db_auth_token(quick["Endpoint"], quick["Port"], "postgres")
+    assert user_of(token) == "pam:postgres"
+    rds.modify_db_cluster(
+        **named,
+        EnableVPCNetworking=True,
+        EnableInternetAccessGateway=False,
+        MasterUserAuthenticationType="password",
+        MasterUserPassword="correct-horse",
+    )
+    assert user_of("correct-horse") == "scram-sha-256:postgres"
+    rds.modify_db_cluster(**named, MasterUserAuthenticationType="iam-db-auth")
+    assert user_of(token) == "pam:postgres"
+    with pytest.raises(psycopg.OperationalError, match="PAM authentication failed"):
+        user_of("correct-horse")
+    deleted(rds, "quick")
 
 
 @pytest.mark.long
@@ -436,5 +464,7 @@ def test_the_password_works_after_a_backtrack_and_a_restart(cluster, rds, secret
         RestoreToTime=again["EarliestRestorableTime"],
     )
     add_instance(rds, "oldest")
-    ask("select", of=available(rds, "oldest"))
+    oldest = available(rds, "oldest")
+    rds.modify_db_cluster(DBClusterIdentifier="oldest", MasterUserPassword="correct-horse")
+    ask("select", of=oldest, password="correct-horse")
     deleted(rds, "oldest")

@@ -73,11 +73,14 @@ def test_an_assumed_role_logs_in_until_it_loses_the_policy(ready, user, account)
     assert_refused(ready, f"assumed-role/{user.name}/app is not authorized", session)
 
 
-def test_only_root_logs_in_while_the_cluster_has_iam_authentication_off(ready, user, account):
+def test_no_token_logs_in_while_the_cluster_has_iam_authentication_off(ready, user, account):
     user.may(allow(CONNECT))
     ready.modify(EnableIAMDatabaseAuthentication=False)
     until(lambda: not logs_in(ready, user.key), "the option to hold")
     assert_refused(ready, "--enable-iam-database-authentication", user.key)
+    until(lambda: not logs_in(ready, account.root_key), "the instance to know it")
+    assert_refused(ready, "--enable-iam-database-authentication", account.root_key)
+    ready.modify(EnableIAMDatabaseAuthentication=True)
     assert logs_in(ready, account.root_key)
 
 

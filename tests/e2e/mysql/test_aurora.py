@@ -21,6 +21,7 @@ from boreal.names import HOST
 from tests.e2e.mysql.cluster import rows
 from tests.e2e.roles import settled
 from tests.e2e.wrapper import followed_by_name
+from tests.support.iam_authentication import enable_iam_authentication
 from tests.support.waiting import until
 from tests.unit.shared.test_iam_token import KEY, SECRET, made
 
@@ -142,6 +143,7 @@ def test_an_iam_token_logs_in_at_the_endpoint(cluster, shared_cluster):
         for name in cluster.instances:
             cluster.restart_with(name, f"--access-keys={keys}", f"--known-as={HOST}:{cluster.port}")
         settled(cluster)
+        enable_iam_authentication(cluster.config)
         cluster.run("create user jane identified with AWSAuthenticationPlugin as 'RDS'")
         login = {
             "user": "jane",

@@ -216,7 +216,7 @@ def test_failover_reboot_stop_and_start_keep_the_data(rds, mysql):
 
 
 @pytest.mark.long
-def test_a_restored_snapshot_has_the_data_and_takes_any_password(rds, mysql):
+def test_a_restored_snapshot_has_the_data_and_takes_any_password(rds, mysql, password):
     mysql("create table saved (id int primary key); insert into saved values (7)")
     monday = {"DBClusterSnapshotIdentifier": "monday"}
     rds.create_db_cluster_snapshot(**SHOP, **monday)
@@ -226,7 +226,7 @@ def test_a_restored_snapshot_has_the_data_and_takes_any_password(rds, mysql):
     rds.restore_db_cluster_from_snapshot(**back, **MYSQL, **GROUP, SnapshotIdentifier="monday")
     add_instance(rds, "back", **MYSQL)
     restored = available(rds, "back")
-    assert mysql("select id from saved", of=restored) == ["7"]
+    assert mysql("select id from saved", of=restored, login=("admin", password())) == ["7"]
     for awkward in ("it's\\';--%s`x", "ends-with-a-\\"):
         rds.modify_db_cluster(**back, MasterUserPassword=awkward, ApplyImmediately=True)
         assert mysql("select id from saved", of=restored, login=("admin", awkward)) == ["7"]

@@ -22,6 +22,7 @@ from boreal.local.aws import keys_file
 from tests.e2e.local import LocalCluster
 from tests.e2e.postgres.dynamic_settings import turned_off
 from tests.e2e.roles import await_answer, await_replay
+from tests.support.iam_authentication import enable_iam_authentication
 from tests.support.waiting import until
 from tests.unit.shared.test_iam_token import KEY, SECRET, made
 
@@ -35,6 +36,7 @@ REFUSED = "PAM authentication failed"
 
 @pytest.fixture(name="cluster", scope="module")
 def _cluster(cluster: LocalCluster) -> Iterator[LocalCluster]:
+    enable_iam_authentication(cluster.config)
     keys_file(cluster.directory).parent.mkdir(exist_ok=True)
     write_keys(cluster, {KEY: SECRET})
     with cluster.connect() as session:

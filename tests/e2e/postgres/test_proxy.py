@@ -271,10 +271,10 @@ def test_a_user_that_cannot_connect_keeps_nobody_else_waiting(cluster, proxy):
     cluster.query("alter role bob connection limit 0")
     with ThreadPoolExecutor(10) as threads:
         waiting = [
-            threads.submit(connect, proxy, "bob", options="-c work_mem=6MB") for _ in range(10)
+            threads.submit(connect, proxy, "bob", client_encoding="LATIN6") for _ in range(10)
         ]
         for n in range(5):
-            connect(proxy, options=f"-c work_mem={n + 1}MB").close()
+            connect(proxy, client_encoding=f"LATIN{n + 1}").close()
         cluster.query("alter role bob connection limit -1")
         for each in waiting:
             each.result().close()
@@ -395,7 +395,7 @@ def test_logins_follow_the_secrets_and_the_options(cluster, account, proxy):
             value = json.dumps({"username": "bob", "password": new})
             secrets.put_secret_value(SecretId="pool-bob", SecretString=value)
             assert "is wrong" in refusal("bob", password=old)
-            connect(proxy, "bob", password=new, options="-c work_mem=5MB").close()
+            connect(proxy, "bob", password=new, client_encoding="LATIN7").close()
             assert one(client, "select 1") == 1
 
     iam, policy = account.client("iam"), {"RoleName": "pool", "PolicyName": "own"}

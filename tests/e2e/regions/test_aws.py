@@ -163,7 +163,11 @@ def test_a_global_cluster_from_creation_to_deletion(account, regions):
     data.execute_statement(
         resourceArn=arn(WEST, replica), secretArn=secret, sql="insert into t values (3)"
     )
-    west.modify_db_cluster(DBClusterIdentifier=replica, MasterUserPassword="first-password")
+    west.modify_db_cluster(
+        DBClusterIdentifier=replica,
+        ManageMasterUserPassword=False,
+        MasterUserPassword="first-password",
+    )
     await_connected(west, "shop")
     await_rows(described(east, "shop-east"), [(1,), (2,), (3,)], across_restarts=True)
     until(

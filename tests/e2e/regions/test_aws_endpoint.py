@@ -70,6 +70,7 @@ def test_a_root_key_logs_in_to_the_other_regions_database(account, east, west):
     east.query("create user reports; grant rds_iam to reports")
     until(lambda: west.read("select 1 from pg_roles where rolname = 'reports'"), "the user")
     rds = account.client("rds", region_name=WEST)
+    rds.modify_db_cluster(DBClusterIdentifier="main", EnableIAMDatabaseAuthentication=True)
     main = described(rds, "main")
     token = rds.generate_db_auth_token(main["ReaderEndpoint"], main["Port"], "reports")
     with psycopg.connect(west.reader_dsn, user="reports", password=token) as session:

@@ -19,6 +19,7 @@ from boreal.errors import BadUsage, InvalidToken
 from boreal.security.access_keys import AccessKeys
 from boreal.system.accounts import Account
 from boreal.types import InstanceName
+from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig
 from compute_node.engines.postgres.server.configuration import write_access
 from compute_node.iam_auth import YES, TokenServer, checker
@@ -57,7 +58,9 @@ def keys(tmp_path: Path) -> Path:
 async def place(tmp_path: Path, keys: Path) -> AsyncIterator[Path]:
     path = tmp_path / "logins"
     config = config_of(tmp_path, keys=keys)
-    check = checker(config, LoginService(config).check)
+    check = checker(
+        config, LoginService(config).check, lambda: ClusterView(iam_authentication=True)
+    )
     logins = await TokenServer.start(check, socket=path, account=Account.current())
     yield path
     logins.close()
@@ -93,13 +96,30 @@ async def test_without_known_as_only_the_clusters_endpoints_hold(
 ) -> None:
     config = replace(config_of(tmp_path, keys=keys), known_as=())
     endpoints: list[str] = []
-    check = checker(config, LoginService(config).check, lambda: endpoints)
+    view = ClusterView(host_names=endpoints, iam_authentication=True)
+    check = checker(config, LoginService(config).check, lambda: view)
     for other in ([], ["shop-writer.boreal.svc:5432"]):
         endpoints += other
         with pytest.raises(InvalidToken, match="is not known"):
             await check(made(), ROLE)
     endpoints.append(ADDRESS)
     await check(made(), ROLE)
+
+
+async def test_a_token_needs_iam_authentication_unless_refusals_are_only_logged(
+    tmp_path: Path, keys: Path
+) -> None:
+    config = config_of(tmp_path, keys=keys)
+    ask = LoginService(config).check
+    with pytest.raises(InvalidToken, match="--enable-iam-database-authentication"):
+        await checker(config, ask, ClusterView)(made(), ROLE)
+    await checker(config, ask, lambda: ClusterView(like_aurora=False))(made(), ROLE)
+
+    views = [ClusterView()]
+    login = asyncio.ensure_future(checker(config, ask, lambda: views[-1])(made(), ROLE))
+    await asyncio.sleep(0)  # it has found the option off, and waits for the next heartbeat
+    views.append(ClusterView(iam_authentication=True))
+    await login
 
 
 async def test_malformed_requests_are_refused(place: Path) -> None:
@@ -135,7 +155,7 @@ def test_of_a_bad_file_no_key_is_known(keys: Path, content: str | None) -> None:
 async def test_without_keys_the_reason_is_told(tmp_path: Path) -> None:
     config = config_of(tmp_path)
     with pytest.raises(InvalidToken, match="--access-keys"):
-        await checker(config, LoginService(config).check)(made(), ROLE)
+        await checker(config, LoginService(config).check, ClusterView)(made(), ROLE)
 
 
 # --- PostgreSQL's part ----------------------------------------------------------------------------
@@ -165,6 +185,21 @@ def test_members_are_refused_where_no_token_can_be_checked(
     why = "over TLS only" if role == "member" else "authentication failed"
     with pytest.raises(psycopg.OperationalError, match=why):
         postgres.connect(user=role, password=password)
+
+
+def test_boreal_keeps_its_password_when_another_master_user_has_tokens(
+    postgres: PreparedPostgres,
+) -> None:
+    postgres.run("alter role boreal password 'secret'")
+    with postgres.connect(user="boreal", password="secret") as session:
+        session.execute("set createrole_self_grant = 'set, inherit'")
+        session.execute("create role owner login password 'secret'; create role team")
+        session.execute("grant rds_superuser, rds_iam to owner")
+        postgres.connect(user="boreal", password="secret").close()
+        session.execute("grant rds_iam to team")
+        for role in ("owner", "boreal"):
+            with pytest.raises(psycopg.OperationalError, match="over TLS only"):
+                postgres.connect(user=role, password="secret")
 
 
 def test_others_are_not(postgres: PreparedPostgres) -> None:

@@ -53,6 +53,22 @@ def dsn(to):
     return f"postgresql://app:x@{HOST}:{to.port}/postgres?application_name=test"
 
 
+def test_a_login_may_have_only_the_settings_that_aws_takes(server, proxy, monkeypatch):
+    for name, value in {"PGTZ": "Asia/Tokyo", "PGDATESTYLE": "ISO, DMY"}.items():
+        monkeypatch.setenv(name, value)  # libpq sends these as startup parameters
+    with threaded_proxy("postgres", server.port, "app", "x", like_aurora=True) as strict:
+        with psycopg.connect(dsn(strict), client_encoding="LATIN1") as client:
+            assert client.execute("show timezone").fetchone() == ("Asia/Tokyo",)
+        with pytest.raises(psycopg.OperationalError, match="support command-line options"):
+            psycopg.connect(dsn(strict), options="-c search_path=public")
+        monkeypatch.setenv("PGGEQO", "off")
+        with pytest.raises(psycopg.OperationalError, match="support the option geqo"):
+            psycopg.connect(dsn(strict))
+    with psycopg.connect(dsn(proxy), options="-c work_mem=7MB") as client:
+        shown = client.execute("select current_setting('geqo'), current_setting('work_mem')")
+        assert shown.fetchone() == ("off", "7MB")
+
+
 @pytest.fixture
 def compare(server, proxy):
     """Takes (client, SQL or a batch of messages, ...). Returns the responses to the last."""

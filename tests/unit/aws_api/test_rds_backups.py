@@ -15,7 +15,6 @@ import pytest
 from aws_api.rds import backups
 from aws_api.rds.describe import at
 from aws_api.records import BackupDeletion
-from aws_api.secrets import store
 from boreal.errors import BadUsage
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, ClusterState
 from tests.support.aws_api.fake_control import ENGINE
@@ -144,23 +143,15 @@ def test_a_time_is_restored_from_the_nodes_else_from_the_archive_else_refused(rd
     assert restored(rds, **ago(100))[1].origin.archive.backup
 
 
-def test_a_retained_backup_has_the_password_of_each_time(rds):
-    def password(shown):
-        return store.credentials(rds.records, shown["MasterUserSecret"]["SecretArn"])["password"]
-
+def test_a_retained_backup_is_restored_without_a_secret(rds):
     created = rds.create("app")
-    first = password(created)
-    rds.now += 100
-    rds("ModifyDBCluster", **APP, RotateMasterUserPassword=True, ApplyImmediately=True)
-    second = password(created)
-    rds.now += 100
+    rds.now += 200
     archive(rds, "app", (-190, 0))
     rds("DeleteDBCluster", **APP, SkipFinalSnapshot=True, DeleteAutomatedBackups=False)
     (window,) = (each["RestoreWindow"] for each in retained(rds, **APP))
     assert window == {"EarliestTime": at(rds.now - 190), "LatestTime": at(rds.now)}
     source = {"SourceDbClusterResourceId": created["DbClusterResourceId"]}
-    assert password(restored(rds, **source, RestoreToTime=at(rds.now - 150))[0]) == first
-    assert password(restored(rds, **source, UseLatestRestorableTime=True)[0]) == second
+    assert "MasterUserSecret" not in restored(rds, **source, RestoreToTime=at(rds.now - 150))[0]
 
 
 def test_a_deletion_outlasts_an_outage_of_the_store_and_a_restart(rds):

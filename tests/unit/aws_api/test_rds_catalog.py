@@ -92,9 +92,9 @@ def test_no_password_is_in_the_catalog_and_none_outlives_its_entry(rds):
     password = store.credentials(rds.records, arn)["password"]
     rds("DeleteDBCluster", DBClusterIdentifier="app", FinalDBSnapshotIdentifier="last")
     restore = {"DBClusterIdentifier": "app", "SnapshotIdentifier": "last", **ENGINE}
-    arn = rds("RestoreDBClusterFromSnapshot", **restore)["DBCluster"]["MasterUserSecret"]
-    assert store.credentials(rds.records, arn["SecretArn"])["password"] == password
-    assert password not in str(rds.catalog.entries)
+    assert "MasterUserSecret" not in rds("RestoreDBClusterFromSnapshot", **restore)["DBCluster"]
+    assert password not in str([rds.catalog.entries, rds.records.every(Private)])
+    rds("ModifyDBCluster", DBClusterIdentifier="app", ManageMasterUserPassword=True)
 
     del rds.catalog.entries["app"], rds.catalog.entries["snapshot-last"]
     rds.catalog.add(ClusterSpec(name="app"))

@@ -13,6 +13,7 @@ import pytest
 
 from boreal.errors import InvalidToken
 from boreal.rpc.generated.logins_pb2 import LoginDecision, StreamLoginsRequest
+from compute_node.cluster_view import ClusterView
 from compute_node.iam_auth import checker
 from compute_node.login_service import LoginService
 
@@ -26,7 +27,8 @@ def stream(service):
 
 async def test_an_instance_without_root_keys_asks_a_service_that_connects_later():
     service = LoginService(CONFIG)
-    login = asyncio.create_task(checker(CONFIG, service.check, lambda: ["name"])(TOKEN, "jane"))
+    check = checker(CONFIG, service.check, lambda: ClusterView(host_names=["name"]))
+    login = asyncio.create_task(check(TOKEN, "jane"))
     async with stream(service) as lost:
         attempt = await anext(lost)
     async with stream(service) as attempts:

@@ -13,6 +13,7 @@
 
 #include "versions.h"
 
+#define MASTER_USER "boreal"
 #define RDS_IAM "rds_iam"
 #define RDS_REPLICATION "rds_replication"
 #define RDS_SUPERUSER "rds_superuser"

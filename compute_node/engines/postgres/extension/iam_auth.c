@@ -9,6 +9,8 @@
  *  - PostgreSQL's "+" also matches a membership with only ADMIN OPTION, which the creator of a role
  *    gets. So the master user is a member of every role it created, and through them of rds_iam.
  *    Such members authenticate by password.
+ *  - In a cluster with a master user of its own, the role "boreal" inherits from that user, and the
+ *    AWS API logs in as "boreal" by password. That must work when the master user has rds_iam too.
  *  - A token is a secret until it expires, so it is requested only over TLS.
  *  - The client gets Aurora's error message; the server log has the cause.
  *  - With log_connections, PostgreSQL logs "connection authenticated" before the hook runs.
@@ -61,6 +63,17 @@ is_for_iam_users(const HbaLine *line)
 	return false;
 }
 
+/* Whether this grant makes "boreal" a member of another master user. */
+static bool
+is_master_user_grant(const FormData_pg_auth_members *grant)
+{
+	Oid managers = get_role_oid(RDS_SUPERUSER, true);
+
+	return grant->member == get_role_oid(MASTER_USER, true) && grant->roleid != managers &&
+		   SearchSysCacheExists3(AUTHMEMROLEMEM, ObjectIdGetDatum(managers),
+								 ObjectIdGetDatum(grant->roleid), ObjectIdGetDatum(grant->member));
+}
+
 /* Whether `role` inherits from `other` or can SET ROLE to it, directly or indirectly. */
 static bool
 inherits_or_can_set(Oid role, Oid other)
@@ -77,7 +90,7 @@ inherits_or_can_set(Oid role, Oid other)
 			Form_pg_auth_members grant =
 				(Form_pg_auth_members) GETSTRUCT(&grants->members[i]->tuple);
 
-			if (grant->inherit_option || grant->set_option)
+			if ((grant->inherit_option || grant->set_option) && !is_master_user_grant(grant))
 				roles = list_append_unique_oid(roles, grant->roleid);
 		}
 		ReleaseSysCacheList(grants);

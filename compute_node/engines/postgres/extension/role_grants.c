@@ -21,8 +21,6 @@
 #include "utils/catcache.h"
 #include "utils/syscache.h"
 
-#define MASTER_USER "boreal"
-
 static ProcessUtility_hook_type next_utility;
 
 static bool

@@ -13,6 +13,7 @@ import pymysql
 import pytest
 
 from boreal.engines.mysql.tool_comment import TOOL_COMMENT
+from compute_node.cluster_view import ClusterView
 from compute_node.config import ADMIN
 from compute_node.engines.mysql.server import rds_objects
 from compute_node.iam_auth import TokenServer, checker
@@ -278,7 +279,11 @@ async def test_an_iam_user_needs_a_valid_token_and_tls(server, master):
     token, config = made(role="jane"), server.config
     assert "Access denied" in await login(token)  # the agent does not answer yet
     logins = await TokenServer.start(
-        checker(config, LoginService(config).check, lambda: [ADDRESS]),
+        checker(
+            config,
+            LoginService(config).check,
+            lambda: ClusterView(host_names=[ADDRESS], iam_authentication=True),
+        ),
         socket=config.login_socket,
         account=server.binaries.account,
     )

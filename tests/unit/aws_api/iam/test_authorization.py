@@ -173,17 +173,14 @@ def test_a_secret_is_one_resource_by_name_partial_arn_or_batch(aws):
     assert [each["ErrorCode"] for each in batch["Errors"]] == ["AccessDeniedException"]
 
 
-@pytest.mark.parametrize("operation", ["ToPointInTime", "FromSnapshot"])
-def test_a_restore_does_not_copy_a_denied_password(aws, operation):
-    secret = aws.rds.create("prod")["MasterUserSecret"]["SecretArn"]
-    aws.rds("CreateDBClusterSnapshot", DBClusterIdentifier="prod", DBClusterSnapshotIdentifier="s")
-    source = {"SourceDBClusterIdentifier": "PROD", "UseLatestRestorableTime": True}
-    if operation == "FromSnapshot":
-        source = {"SnapshotIdentifier": "s", "Engine": "aurora-postgresql"}
-    key, call = aws.user("anna", allow("*"), deny("*", secret)), f"rds:RestoreDBCluster{operation}"
-    assert secret in aws.refusal(call, key, DBClusterIdentifier="new", **source).message
-    aws.may("anna", allow("rds:*"))
-    assert aws.allows(call, key, DBClusterIdentifier="new", **source)
+def test_express_configuration_needs_the_permission_for_its_instance(aws):
+    new = {"DBClusterIdentifier": "App", "Engine": "aurora-postgresql"}
+    key, call = aws.user("anna", allow("rds:CreateDBCluster")), "rds:CreateDBCluster"
+    assert (
+        "db:app-instance-1" in aws.refusal(call, key, **new, WithExpressConfiguration=True).message
+    )
+    aws.may("anna", allow("rds:CreateDB*"))
+    assert aws.allows(call, key, **new, WithExpressConfiguration=True)
 
 
 def test_a_restore_from_a_retained_backup_needs_a_permission_on_it(aws):

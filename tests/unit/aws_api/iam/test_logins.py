@@ -14,7 +14,7 @@ from aws_api.iam import logins
 from boreal.errors import InvalidToken
 from boreal.rpc.generated.logins_pb2 import LoginAttempt
 from tests.support.aws_api.policies import allow, trust
-from tests.unit.shared.test_iam_token import made
+from tests.unit.shared.test_iam_token import KEY, SECRET, made
 
 
 def test_address_and_session_are_checked(aws):
@@ -49,3 +49,21 @@ def test_address_and_session_are_checked(aws):
     rds.now += 300
     with pytest.raises(InvalidToken, match="is expired"):
         check(own)
+
+
+def test_a_linked_fleets_root_key_needs_iam_authentication_too(rds):
+    rds.now, rds.context.own_secret_of = time.time(), {KEY: SECRET}.get
+
+    def check():
+        rds.reconcile()
+        attempt = LoginAttempt(role="jane", token=made("db", 1), addresses=["db:1"])
+        logins.check(rds.context, rds.context.watched.cluster("main"), attempt)
+
+    with pytest.raises(InvalidToken, match="--enable-iam-database-authentication"):
+        check()
+    state = rds.catalog.entries["main"].state
+    state.like_aurora = False
+    check()
+    state.like_aurora = True
+    rds("ModifyDBCluster", DBClusterIdentifier="main", EnableIAMDatabaseAuthentication=True)
+    check()
