@@ -31,7 +31,7 @@ def check(
 def check_change(
     context: RdsContext, cluster: Cluster, options: Mapping[str, Any], parameters: Parameters
 ) -> None:
-    """Like `check`, for ModifyDBCluster. A cluster that leaves its VPC must ask for IAM logins."""
+    """Raise AwsError if AWS refuses the change. To leave its VPC, a cluster asks for IAM logins."""
     implied = {AUTHENTICATION: "password"} if cluster.options.get(IN_VPC, True) else {}
     check(context, cluster.engine, options, {**implied, **parameters})
 

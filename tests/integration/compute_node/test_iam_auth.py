@@ -168,6 +168,7 @@ def postgres(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PreparedPostg
         for role in ("member", "ordinary", "boss superuser"):
             admin.execute(f"create role {role} login password 'secret'".encode())
         admin.execute("grant rds_iam to member, boss")
+        admin.execute("alter role boreal password 'secret'")
         config = config_of(tmp_path_factory.mktemp("instance"))
         config.pgdata.mkdir()
         write_access(config, server.engine, clients=True)
@@ -190,7 +191,6 @@ def test_members_are_refused_where_no_token_can_be_checked(
 def test_boreal_keeps_its_password_when_another_master_user_has_tokens(
     postgres: PreparedPostgres,
 ) -> None:
-    postgres.run("alter role boreal password 'secret'")
     with postgres.connect(user="boreal", password="secret") as session:
         session.execute("set createrole_self_grant = 'set, inherit'")
         session.execute("create role owner login password 'secret'; create role team")
