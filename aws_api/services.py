@@ -42,6 +42,7 @@ from aws_api.rds.service import HANDLERS, handle
 from aws_api.redshift import inbound
 from aws_api.redshift.data.service import RedshiftData
 from aws_api.redshift.serverless import RedshiftServerless
+from aws_api.refusals import table
 from aws_api.secrets.service import SecretsManager
 from aws_api.sns.outbox import Outbox
 from aws_api.sns.service import Sns
@@ -121,6 +122,8 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
             "sns": sns,
             "sts": partial(_account_wide, context, sts.answer),
         }
+        for name in handlers.keys() - {"rds"}:  # which checks the rules with its inventory
+            handlers[name] = table.checked(name, handlers[name], context.like_aurora)
         for name in ("iam", "rds", "secretsmanager"):
             handlers[name] = partial(proxies.following, handlers[name])
         loops: list[Loop] = [

@@ -86,7 +86,7 @@ def _create_proxy(client: AwsClient, target: Target, role: str, method: str) -> 
         EngineFamily="POSTGRESQL",
         Auth=[{"SecretArn": secret["ARN"], "ClientPasswordAuthType": method}],
         RoleArn=role,
-        VpcSubnetIds=["any"],
+        VpcSubnetIds=["a", "b"],
     )
     percent = 100 * _CONNECTIONS // _MAX_CONNECTIONS
     pool = {"MaxConnectionsPercent": percent, "MaxIdleConnectionsPercent": percent}

@@ -31,6 +31,7 @@ from boreal.names import FIRST
 
 _NOT_FOUND: Final = "ObjectNotFoundException"
 _LISTED_AT_ONCE: Final = 50
+_POLICIES_AT_ONCE: Final = 10
 _UNSUPPORTED: Final = (
     "It has only target tracking: no scheduled actions and no predictive scaling. To scale at a "
     "time, have your scheduler call RegisterScalableTarget with another MinCapacity."
@@ -251,7 +252,8 @@ def _page(
     key: Callable[[Result], paging.Key],
     parameters: Parameters,
 ) -> Result:
-    most = parameters.get("MaxResults", _LISTED_AT_ONCE)
+    default = _POLICIES_AT_ONCE if member == "ScalingPolicies" else _LISTED_AT_ONCE
+    most = parameters.get("MaxResults", default)
     if most < 1:
         raise invalid("MaxResults must be at least 1.")
     token, code = parameters.get("NextToken"), "InvalidNextTokenException"

@@ -366,9 +366,10 @@ class RdsContext:
         region = names.region_of(given)
         return region if region in {*self.linked_regions(), *self.peers.by_region} else ""
 
-    def like_aurora(self) -> bool:
-        """Whether the fleet's new clusters refuse what Aurora refuses."""
-        first = self.watched.entries.get(FIRST) if self.watched else None
+    def like_aurora(self, inventory: Inventory | None = None) -> bool:
+        """Whether the fleet refuses what Aurora refuses, as of `inventory` or the last listing."""
+        inventory = inventory or self.watched
+        first = inventory.entries.get(FIRST) if inventory else None
         return not (first and first.spec.fleet.no_like_aurora)
 
     def has_data_api(self, cluster: Cluster) -> bool:

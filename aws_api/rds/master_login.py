@@ -23,7 +23,8 @@ _MANAGE: Final = "ManageMasterUserPassword"
 _ROTATE: Final = "RotateMasterUserPassword"
 _KEY: Final = "MasterUserSecretKmsKeyId"
 _COMBINATION: Final = "InvalidParameterCombination"
-_PASSWORD_LENGTH: Final = range(8, 42)
+_PASSWORD_LENGTH: Final = range(8, 129)
+"""The widest range of any engine. `aws_api.refusals` has the lower maximums."""
 _NOT_IN_PASSWORDS: Final = frozenset('/"@ ')
 
 
@@ -159,7 +160,7 @@ def _missing(name: str) -> AwsError:
 def _check_password(password: str) -> str:
     if len(password) not in _PASSWORD_LENGTH:
         short = len(password) < _PASSWORD_LENGTH.start
-        bound = "shorter than 8" if short else "longer than 41"
+        bound = "shorter than 8" if short else "longer than 128"
         raise AwsError(
             "InvalidParameterValue",
             "The parameter MasterUserPassword is not a valid password because it is "

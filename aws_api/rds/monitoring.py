@@ -38,7 +38,8 @@ _FEATURES: Final = {INSIGHTS: (INSIGHTS, RETENTION, KEY), INTERVAL: (INTERVAL, R
 switches the feature on.
 """
 _DEFAULT_RETENTION_DAYS: Final = 7
-_ADVANCED_RETENTION_DAYS: Final = 465
+_ADVANCED_RETENTION_DAYS: Final = 31
+"""The least retention of the advanced mode. AWS documents 465 days, but takes 31."""
 _RETENTION_DAYS: Final = frozenset({7, *range(31, 24 * 31, 31), 731})
 _INTERVALS_S: Final = (0, 1, 5, 10, 15, 30, 60)
 _MAX_KEY_CHARACTERS: Final = 2048

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from aws_api import engines
 from aws_api.engines.interface import Engine, Family
 from aws_api.rds import describe, storage_types
+from aws_api.rds.aurora_releases import CLASSES, known_versions
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.inventory import Inventory
 from aws_api.rds.maintenance import newer_builds, stands_for_postgis
@@ -16,7 +17,6 @@ from aws_api.rds.validation import MAXIMUM, MINIMUM
 from boreal.engines import POSTGRES
 from boreal.model.capacity import MAX_ACU
 
-_CLASSES: Final = ("db.serverless", "db.t4g.medium", "db.r6g.large", "db.r7g.large")
 _RDS_CLASSES: Final = ("db.t4g.micro", "db.t4g.medium", "db.m6g.large", "db.r6g.large")
 
 
@@ -24,12 +24,13 @@ async def versions(context: RdsContext, parameters: Parameters) -> Result:
     """Handle DescribeDBEngineVersions: list the engine versions with their upgrade targets."""
     inventory, shown = await context.inventory(), []
     for engine in _offered(parameters):
-        builds = newer_builds(inventory, engine)
+        builds, exists = newer_builds(inventory, engine), _existence(context, inventory, engine)
         found = [
             _version(engine, family, version, _upgrade_targets(inventory, engine, family, version))
             for family in engine.families
             for version in _matching(family, parameters.get("EngineVersion", family.major), builds)
-            if parameters.get("Engine", engine.name) == engine.name
+            if exists(version)
+            and parameters.get("Engine", engine.name) == engine.name
             and parameters.get("DBParameterGroupFamily", family.name) == family.name
         ]
         default = [each for each in found if each["EngineVersion"] == engine.default_version]
@@ -41,6 +42,13 @@ def _offered(parameters: Parameters) -> Sequence[Engine]:
     """The engines to list: Aurora's, unless the call asks for an engine of RDS instances."""
     of_instances = engines.RDS_ENGINES.get(parameters.get("Engine", ""))
     return (of_instances,) if of_instances else engines.ENGINES
+
+
+def _existence(context: RdsContext, inventory: Inventory, engine: Engine) -> Callable[[str], bool]:
+    """A function that says whether a new database may have a version that Boreal can run."""
+    if engine.is_aurora and context.like_aurora():
+        return known_versions(inventory).__contains__
+    return lambda _: True
 
 
 def _matching(family: Family, asked: str, builds: Sequence[str] = ()) -> list[str]:
@@ -99,7 +107,7 @@ def _version(engine: Engine, family: Family, version: str, targets: list[Result]
 
 async def orderable(context: RdsContext, parameters: Parameters) -> Result:
     """Handle DescribeOrderableDBInstanceOptions: list the instance classes and storage types."""
-    encrypts = (await context.inventory()).has_runtime
+    inventory = await context.inventory()
     return {
         "OrderableDBInstanceOptions": [
             {
@@ -111,7 +119,7 @@ async def orderable(context: RdsContext, parameters: Parameters) -> Result:
                 "MultiAZCapable": False,
                 "ReadReplicaCapable": True,
                 "Vpc": True,
-                "SupportsStorageEncryption": encrypts,
+                "SupportsStorageEncryption": inventory.has_runtime,
                 "StorageType": storage_type,
                 "SupportsIAMDatabaseAuthentication": True,
                 "SupportsPerformanceInsights": True,
@@ -123,8 +131,11 @@ async def orderable(context: RdsContext, parameters: Parameters) -> Result:
             }
             for engine in _offered(parameters)
             if parameters["Engine"] == engine.name
+            and _existence(context, inventory, engine)(
+                parameters.get("EngineVersion", engine.default_version)
+            )
             and any(_matching(f, parameters.get("EngineVersion", f.major)) for f in engine.families)
-            for each in (_CLASSES if engine.is_aurora else _RDS_CLASSES)
+            for each in CLASSES.get(engine.name, _RDS_CLASSES)
             if parameters.get("DBInstanceClass", each) == each
             for storage_type in (
                 storage_types.OF_AURORA if engine.is_aurora else storage_types.OF_RDS

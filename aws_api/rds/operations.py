@@ -117,7 +117,8 @@ async def backtrack(context: RdsContext, parameters: Parameters) -> Result:
     if not window_s:
         raise AwsError(
             "InvalidDBClusterStateFault",
-            "Backtrack is not enabled: give the DB cluster a BacktrackWindow.",
+            "Backtrack is not enabled: the DB cluster has no BacktrackWindow, which Aurora has "
+            "only for MySQL. `boreal backtrack` works without it.",
         )
     if history is None:
         message = f"The storage nodes report no history of {cluster.name}."

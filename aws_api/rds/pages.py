@@ -38,21 +38,22 @@ SORT_KEYS: Final[Mapping[str, Callable[[Any], Key]]] = {
 """The sort key of each paginated list, by its name in the response."""
 _NEWEST_FIRST: Final = frozenset({"DBClusterBacktracks"})
 _PAGE_SIZE: Final = 100
+_LONGER_PAGES: Final = {"DescribeDBLogFiles": 1000}
+"""The page size of the lists for which AWS documents none."""
 
 
 def one_page(answer: dict[str, Any], parameters: Mapping[str, Any]) -> dict[str, Any]:
-    """Cut the response's list to the page that the call asks for, if any. Raises AwsError."""
+    """Cut the response's list to the page that the call asks for, or the first. Raises AwsError."""
     if "EngineDefaults" in answer:  # it has the list and the marker
         return {"EngineDefaults": one_page(answer["EngineDefaults"], parameters)}
-    lists = [name for name, value in answer.items() if isinstance(value, list)]
-    if not {"MaxRecords", "Marker"} & parameters.keys() or len(lists) != 1:
+    if not (lists := answer.keys() & SORT_KEYS.keys()):
         return answer
     (name,) = lists
     shown, marker = page(
         answer[name],
         SORT_KEYS[name],
         parameters.get("Marker"),
-        parameters.get("MaxRecords", _PAGE_SIZE),
+        parameters.get("MaxRecords", _LONGER_PAGES.get(name, _PAGE_SIZE)),
         "InvalidParameterValue",
         descending=name in _NEWEST_FIRST,
     )

@@ -35,6 +35,8 @@ from aws_api.rds.parameter_groups import CLUSTER, INSTANCE
 from aws_api.rds.refusals import OF_ANY_REGION, OUTSIDE, require_own_region
 from aws_api.rds.standalone import calls as standalone
 from aws_api.rds.standalone import snapshots as db_snapshots
+from aws_api.refusals import table
+from aws_api.refusals.rule import Request
 from aws_api.wire.errors import AwsError
 from aws_api.wire.signature import Caller
 from boreal.errors import BorealError, NotNow, RecoveryNeeded, UnknownOutcome, Unreachable
@@ -126,6 +128,17 @@ _REMEDIES: Final = {
     "RestoreDBInstanceFromS3": OUTSIDE,
 }
 _OVER_QUOTA: Final = {CLUSTERS: "DBClusterQuotaExceededFault", SNAPSHOTS: "SnapshotQuotaExceeded"}
+_OF_DATABASES: Final = {"DBClusterIdentifier", "DBInstanceIdentifier", "EngineVersion", "Source"}
+"""The parameters by which a call shows that its rules need the inventory."""
+
+
+async def _check_rules(context: RdsContext, operation: str, parameters: Mapping[str, Any]) -> None:
+    is_change = not operation.startswith("Describe") and table.rules_of("rds", operation)
+    inventory = await context.inventory() if is_change and _OF_DATABASES & {*parameters} else None
+    request = Request(
+        service="rds", operation=operation, parameters=parameters, inventory=inventory
+    )
+    table.check(request, like_aurora=context.like_aurora(inventory))
 
 
 async def handle(
@@ -144,7 +157,7 @@ async def handle(
         )
     validation.check_identifiers(operation, parameters)
     validation.check_sizes(operation, parameters)
-    validation.check_counts(operation, parameters, strict=context.like_aurora())
+    validation.check_counts(parameters)
     # A fleet without links serves every region's name.
     validation.check_zones((context.region, caller.region if caller else ""), parameters)
     for name, value in parameters.items():
@@ -152,6 +165,7 @@ async def handle(
         if is_arn and name != OF_ANY_REGION.get(operation):
             require_own_region(context, value, "InvalidParameterValue")
     try:
+        await _check_rules(context, operation, parameters)
         return one_page(await handler(context, parameters), parameters)
     except (Unreachable, UnknownOutcome, RecoveryNeeded) as error:
         message = f"The control plane does not answer: {error.message}"

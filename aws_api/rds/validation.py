@@ -1,4 +1,7 @@
-"""Constraints that AWS puts on parameter values but the service model does not state."""
+"""Constraints on parameter values that the service model does not state, and that Boreal needs.
+
+Those that only AWS needs are in `aws_api.refusals`.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,6 @@ from typing import Any, Final
 
 from aws_api import names
 from aws_api.rds import storage_types
-from aws_api.refusals import log_allowed
 from aws_api.wire.errors import AwsError
 from boreal.errors import BadUsage
 from boreal.model.capacity import MAX_ACU, STEP_ACU, CapacityRange
@@ -22,11 +24,6 @@ _RANGES: Final[Mapping[str, tuple[int, int]]] = {
     "Port": (1150, 65_535),
 }
 _INT: Final = 2**31 - 1
-_PAGE_SIZES: Final[Mapping[str, tuple[int, int]]] = {
-    "DescribeOrderableDBInstanceOptions": (20, 1000),
-    "DescribeDBLogFiles": (1, _INT),
-}
-"""The range of MaxRecords for the calls in which AWS's range is not 20 to 100."""
 _MAX_CHARACTERS: Final = 255
 _LONGER_TEXTS: Final = (
     (re.compile(r"DataFilter|PreSignedUrl"), 25_600),
@@ -64,17 +61,9 @@ def normalize(name: str, value: Any) -> Any:
     return check(value) if check else value
 
 
-def check_counts(operation: str, parameters: Mapping[str, Any], *, strict: bool) -> None:
-    """Raise AwsError for impossible page sizes and counts; if `strict`, for all that AWS
-    refuses.
-    """
-    least, most = _PAGE_SIZES.get(operation, (20, 100))
-    page_size = parameters.get("MaxRecords", least)
-    if strict or page_size < 1:
-        remedy = " To allow it here, run `boreal aws-env --no-like-aurora`." * (page_size > 0)
-        _check_range("MaxRecords", page_size, least, most, remedy)
-    elif not least <= page_size <= most:
-        log_allowed("MaxRecords outside of the call's range")
+def check_counts(parameters: Mapping[str, Any]) -> None:
+    """Raise AwsError for impossible page sizes and counts."""
+    _check_range("MaxRecords", parameters.get("MaxRecords", 1), 1, _INT)
     for name in ("NumberOfLines", "Duration"):
         _check_range(name, parameters.get(name, 0), 0, _INT)
 
@@ -131,9 +120,9 @@ def check_certificate(given: str) -> str:
     return given
 
 
-def _check_range(name: str, value: int, least: int, most: int, remedy: str = "") -> None:
+def _check_range(name: str, value: int, least: int, most: int) -> None:
     if not least <= value <= most:
-        raise _invalid(f"Invalid {name}: {value}. It must be between {least} and {most}.{remedy}")
+        raise _invalid(f"Invalid {name}: {value}. It must be between {least} and {most}.")
 
 
 def _invalid(message: str) -> AwsError:

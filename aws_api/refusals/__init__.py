@@ -1,7 +1,8 @@
 """The table of requests that AWS refuses although Boreal could carry them out.
 
-Each module of this package holds the rows of one subject, in a tuple named `REFUSALS`. The services
-enforce those rows, and docs/like-aurora.md is generated from them.
+The rows of each subject are in a module of this package, in a tuple named `REFUSALS`. Before a
+call's handler runs, `table.check` enforces the rows that are a `rule.Rule`. Handlers enforce the
+others. docs/like-aurora.md is generated from all of them.
 """
 
 from __future__ import annotations

@@ -136,7 +136,7 @@ def _file(client: AwsClient, cluster: Mapping[str, Any], containing: str) -> lis
     if not (members := sorted(cluster["DBClusterMembers"], key=lambda x: not x["IsClusterWriter"])):
         return []
     instance = {"DBInstanceIdentifier": members[0]["DBInstanceIdentifier"]}
-    files = client.call("rds", "describe_db_log_files", **instance)["DescribeDBLogFiles"]
+    files = client.every_page("rds", "describe_db_log_files", **instance)["DescribeDBLogFiles"]
     if not (names := [x["LogFileName"] for x in files if x["LogFileName"].startswith("error/")]):
         return []
     answer = client.call(

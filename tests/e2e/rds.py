@@ -70,3 +70,14 @@ def iso(moment):
     """The next millisecond, as the command line takes it."""
     later = (moment + timedelta(milliseconds=1)).astimezone(UTC)
     return later.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def give_backtrack_window(fleet, rds, name, seconds):
+    """Aurora has no window for PostgreSQL, and adds none to an existing cluster."""
+    fleet.boreal("aws-env", "--no-like-aurora")
+    try:
+        rds.modify_db_cluster(
+            DBClusterIdentifier=name, BacktrackWindow=seconds, ApplyImmediately=True
+        )
+    finally:
+        fleet.boreal("aws-env", "--like-aurora")

@@ -5,6 +5,7 @@ from datetime import datetime
 from tests.differential.background import Keeps
 from tests.differential.fleets import CommandFailed, eventually
 from tests.e2e import rds as calls
+from tests.e2e.rds import give_backtrack_window
 
 _POINT_IN_TIME = "restore_db_cluster_to_point_in_time"
 
@@ -72,7 +73,7 @@ def backtrack(run):
     cluster = run.cluster
     if run.step.aws:
         cluster.leave_global_cluster()  # Its members are refused a window.
-        cluster.aws("modify_db_cluster", BacktrackWindow=3600, ApplyImmediately=True)
+        give_backtrack_window(run.fleet, run.fleet.rds, cluster.name, 3600)
     before = run.statements_to_undo()
 
     def status(identifier):

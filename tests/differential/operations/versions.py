@@ -72,7 +72,7 @@ def upgrade_major(run):
     def call():
         run.cluster.aws(
             "modify_db_cluster",
-            EngineVersion=f"{target}.1",
+            EngineVersion=f"{target}.4",
             AllowMajorVersionUpgrade=True,
             ApplyImmediately=True,
         )
@@ -88,7 +88,7 @@ def switch_to_green(run):
         blue.delete_deployment()
         blue.await_available()
         if run.step.aws:
-            version = {"TargetEngineVersion": f"{target}.1"} if target else {}
+            version = {"TargetEngineVersion": f"{target}.4"} if target else {}
             rds.create_blue_green_deployment(
                 BlueGreenDeploymentName=run.new_name(), Source=blue.arn, **version
             )

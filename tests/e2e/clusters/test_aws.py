@@ -30,6 +30,7 @@ from tests.e2e.rds import (
     available,
     deleted,
     described,
+    give_backtrack_window,
     iso,
     names,
     snapshots,
@@ -63,14 +64,14 @@ def member(rds, *, writer):
 
 
 @pytest.fixture(scope="module")
-def app(account, rds):
+def app(cluster, account, rds):
     """The cluster of Aurora's own examples, created by their commands."""
     account.aws(CREATE)
     for role in ("writer", "reader"):
         account.aws(INSTANCE.format(role=role))
     available(rds, "prod-app")  # AWS's own waiters poll twice a minute
     account.aws("rds wait db-instance-available --db-instance-identifier prod-app-reader")
-    rds.modify_db_cluster(**APP, BacktrackWindow=3600)
+    give_backtrack_window(cluster, rds, "prod-app", 3600)
     yield available(rds, "prod-app")
     rds.modify_db_cluster(**APP, DeletionProtection=False)
     deleted(rds, "prod-app")

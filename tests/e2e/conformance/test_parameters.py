@@ -76,7 +76,8 @@ def test_the_server_has_every_value_of_the_default_group(request, clusters, majo
     assert auroras <= reported.items()
     assert {"max_connections", "max_prepared_transactions", "wal_level"} <= reported.keys()
 
-    assert _values(rds.describe_db_parameters(DBParameterGroupName=group)["Parameters"]) == reported
+    pages = rds.get_paginator("describe_db_parameters").paginate(DBParameterGroupName=group)
+    assert _values(pages.search("Parameters")) == reported
     for call in (
         "describe_engine_default_cluster_parameters",
         "describe_engine_default_parameters",

@@ -14,7 +14,7 @@ from storage_node.log.volume_log import find_segments
 from tests.e2e.clones import created
 from tests.e2e.local import NODES, LocalCluster, local_cluster
 from tests.e2e.mysql.cluster import MysqlCluster
-from tests.e2e.rds import available, described
+from tests.e2e.rds import available, described, give_backtrack_window
 from tests.e2e.space import MIB, await_sweeps, collect_garbage, durable_lsn, write_wal
 from tests.support.aws_account import Account
 from tests.support.seeds import sample
@@ -33,7 +33,7 @@ def history(cluster):
 def with_window(cluster):
     account = Account(cluster.boreal("aws-env"))
     rds = account.client("rds")
-    rds.modify_db_cluster(DBClusterIdentifier="main", BacktrackWindow=86400, ApplyImmediately=True)
+    give_backtrack_window(cluster, rds, "main", 86400)
     until(lambda: history(cluster)["window_s"] == 86400, "the window")
     cluster.query("create table steps (id int primary key)")
     return account, rds

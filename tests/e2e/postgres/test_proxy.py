@@ -464,7 +464,9 @@ def test_the_calls_refuse_what_aws_refuses_and_a_target_can_be_replaced(proxy):
             call(**parameters)
 
     tags = [{"Key": "boreal:port", "Value": str(port := free_ports(1)[0])}]
-    rds.create_db_proxy_endpoint(**named, DBProxyEndpointName="a", VpcSubnetIds=["x"], Tags=tags)
+    rds.create_db_proxy_endpoint(
+        **named, DBProxyEndpointName="a", VpcSubnetIds=["x", "y"], Tags=tags
+    )
     renamed = rds.modify_db_proxy_endpoint(DBProxyEndpointName="a", NewDBProxyEndpointName="b")
     endpoint = renamed["DBProxyEndpoint"]
     assert (

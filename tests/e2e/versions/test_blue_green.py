@@ -65,7 +65,7 @@ def test_aws_switches_over_to_a_newer_version_with_other_parameters(fleet, rds, 
     request = {
         "BlueGreenDeploymentName": "to-18",
         "Source": before["DBClusterArn"],
-        "TargetEngineVersion": "18.1",
+        "TargetEngineVersion": "18.3",
         "TargetDBClusterParameterGroupName": f"{name}-18",
     }
     with pytest.raises(ClientError, match=r"primary key.*: (?=.*public.keyless)(?=.*public.notes)"):
@@ -95,7 +95,7 @@ def test_aws_switches_over_to_a_newer_version_with_other_parameters(fleet, rds, 
     assert shop.query("insert into staging default values returning id") == [(2,)]
     after, former = calls.available(rds, name), calls.available(rds, f"{name}-old1")
     assert [after[x] for x in ("Endpoint", "Port")] == [before[x] for x in ("Endpoint", "Port")]
-    assert (after["EngineVersion"], after["DBClusterParameterGroup"]) == ("18.1", f"{name}-18")
+    assert (after["EngineVersion"], after["DBClusterParameterGroup"]) == ("18.3", f"{name}-18")
     assert former["EngineVersion"] == before["EngineVersion"]
     assert completed["Source"] == former["DBClusterArn"]
     old = cluster_of(fleet, deployment(shop)["green"])

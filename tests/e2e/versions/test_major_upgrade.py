@@ -57,7 +57,7 @@ def test_aws_upgrades_a_cluster_whose_snapshot_and_backup_still_restore(fleet, r
     await_restorable(fleet, name=name)
     before = await_restorable(fleet, name=name)
     calls.available(rds, name)
-    upgrade = {**given, "EngineVersion": "18.1", "ApplyImmediately": True}
+    upgrade = {**given, "EngineVersion": "18.3", "ApplyImmediately": True}
     with pytest.raises(ClientError, match="AllowMajorVersionUpgrade"):
         rds.modify_db_cluster(**upgrade)
 

@@ -145,7 +145,7 @@ def test_without_the_control_plane_the_last_listing_is_described(rds):
         "writer.example",
         5432,
     )
-    refused = rds.refusal("ModifyDBCluster", DBClusterIdentifier="main", BacktrackWindow=60)
+    refused = rds.refusal("ModifyDBCluster", DBClusterIdentifier="main", BackupRetentionPeriod=2)
     assert refused.status == 503
 
 

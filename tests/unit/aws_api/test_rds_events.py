@@ -149,7 +149,8 @@ def test_subscriptions_filter_and_can_be_changed(notifying, subscriber, topic, m
     assert happen() == ""
     rds.modify_event_subscription(**name, Enabled=True, EventCategories=["backtrack"])
     assert happen() == "B0009"
-    found = rds.describe_events(SourceIdentifier="main", EventCategories=["failover"])["Events"]
+    main = {"SourceIdentifier": "main", "SourceType": "db-cluster"}
+    found = rds.describe_events(**main, EventCategories=["failover"])["Events"]
     assert len(found) == 4
     with refused("DBClusterNotFoundFault"):
         rds.describe_events(SourceIdentifier="absent", SourceType="db-cluster")

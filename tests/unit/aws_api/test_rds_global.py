@@ -18,7 +18,7 @@ from aws_api.secrets import store
 from aws_api.wire.errors import AwsError
 from boreal.errors import BadUsage, NotNow, Unreachable
 from boreal.rpc.generated.regions_pb2 import GlobalClusterState, MemberState
-from tests.support.aws_api.fake_control import ENGINE, FakeRds
+from tests.support.aws_api.fake_control import ENGINE, FakeRds, opt_out
 from tests.support.aws_api.fake_regions import FakeRegions
 
 EAST, WEST = "us-east-1", "us-west-2"
@@ -85,13 +85,16 @@ def test_a_secondary_cannot_differ_from_its_primary(east, west):
         ({"DatabaseName": "orders"}, "Cannot specify database name"),
         ({"Engine": "aurora-mysql"}, "Engine should match"),
         ({"StorageEncrypted": True}, "StorageEncrypted should match"),
-        ({"BacktrackWindow": 60}, "Backtrack is not supported"),
         ({"EnableGlobalWriteForwarding": True}, "stock ones"),
         ({"ReplicationSourceIdentifier": arn(EAST, "other")}, "only be the primary"),
         ({"GlobalClusterIdentifier": "none"}, "not found"),
     ):
         refusal = west.refusal("CreateDBCluster", DBClusterIdentifier="b", **SHOP | ENGINE | given)
         assert words in refusal.message
+    opt_out(west)
+    window = {**SHOP, **ENGINE, "BacktrackWindow": 60}
+    refusal = west.refusal("CreateDBCluster", DBClusterIdentifier="b", **window)
+    assert "Backtrack is not supported" in refusal.message
     second = east.refusal("CreateDBCluster", DBClusterIdentifier="b", **SHOP, **ENGINE)
     assert "one such cluster in each region" in second.message
 

@@ -74,7 +74,7 @@ def test_only_a_newer_version_that_the_fleet_has_is_an_upgrade(rds, entry):
     assert "AllowMajorVersionUpgrade" in refused.message
     asked = {"EngineVersion": "19.1", "AllowMajorVersionUpgrade": True}
     assert "19" in rds.refusal("ModifyDBCluster", **APP, **asked).message
-    for version in ("16", "16.8", "16.12", "16.14"):
+    for version in ("16", "16.8", "16.13", "16.14"):
         shown = rds("ModifyDBCluster", **APP, EngineVersion=version)["DBCluster"]
         assert (shown["EngineVersion"], shown["StatusInfos"][0]["Status"]) == (version, "16.9")
     rds("ModifyDBCluster", **APP, EngineVersion="16.14", ApplyImmediately=True)
@@ -126,11 +126,11 @@ def test_an_upgrade_neither_drops_nor_adds_postgis(rds, entry, own, asked, to):
 
 
 def test_a_minor_version_without_postgis_is_refused_unless_it_is_shown_already(rds, entry):
-    rds("ModifyDBCluster", **APP, EngineVersion="16.12")  # no build, so it is only reported
-    give_builds(rds, entry, "16.9+postgis", "16.12 16.14")
+    rds("ModifyDBCluster", **APP, EngineVersion="16.13")  # no build, so it is only reported
+    give_builds(rds, entry, "16.9+postgis", "16.13 16.14")
     refused = rds.refusal("ModifyDBCluster", **APP, EngineVersion="16.14")
     assert (refused.code, "PostGIS" in refused.message) == ("InvalidParameterCombination", True)
-    rds("ModifyDBCluster", **APP, EngineVersion="16.12")
+    rds("ModifyDBCluster", **APP, EngineVersion="16.13")
     assert not requests(rds)
 
 

@@ -14,6 +14,7 @@ from aws_api.iam import service as iam
 from aws_api.iam.directory import Directory
 from aws_api.rds.monitoring import Monitoring
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
+from tests.support.aws_api.fake_control import opt_out
 from tests.support.aws_api.roles import trusting
 
 APP = {"DBClusterIdentifier": "app"}
@@ -43,7 +44,10 @@ def roles(rds):
 
 @pytest.fixture
 def app(rds):
-    """The cluster `app` with the instances `one` and `two`. It is stopped, so both can change."""
+    """The cluster `app` with the instances `one` and `two`. It is stopped, so that no login is
+    tried, and the fleet lets both change nevertheless.
+    """
+    opt_out(rds)
     rds.create("app", Engine="aurora-mysql")
     entry = rds.catalog.entries["app"]
     entry.state.volume_id = ""  # no writer has started
@@ -143,7 +147,7 @@ def test_a_refused_call_changes_nothing(rds, app, given, code):
 
 
 def test_the_advanced_mode_keeps_its_retention(rds, app):
-    rds("ModifyDBCluster", **APP, **INSIGHTS, DatabaseInsightsMode="advanced", **{RETENTION: 465})
+    rds("ModifyDBCluster", **APP, **INSIGHTS, DatabaseInsightsMode="advanced", **{RETENTION: 31})
     assert rds.instances()["one"]["DatabaseInsightsMode"] == "advanced"
     for weaker in ({RETENTION: 7}, {"EnablePerformanceInsights": False}):
         assert rds.refusal("ModifyDBCluster", **APP, **weaker).code == COMBINATION

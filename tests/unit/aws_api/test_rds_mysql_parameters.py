@@ -54,8 +54,11 @@ def test_a_group_written_for_aurora_applies_unchanged(rds, name):
 def test_each_parameter_of_aws_is_applied_or_has_no_effect_or_is_refused_with_a_reason(rds):
     lines = Path(__file__).with_name("aurora_mysql_parameters.txt").read_text().splitlines()
     names = {name for line in lines if not line.startswith("#") for name in line.split()}
-    listed = rds("DescribeEngineDefaultClusterParameters", DBParameterGroupFamily=_FAMILY)
-    listed = listed["EngineDefaults"]["Parameters"]
+    listed, page = [], {"Marker": ""}
+    while "Marker" in page:
+        asked = {"DBParameterGroupFamily": _FAMILY, "Marker": page["Marker"]}
+        page = rds("DescribeEngineDefaultClusterParameters", **asked)["EngineDefaults"]
+        listed += page["Parameters"]
     described = {each["ParameterName"]: each["Description"] for each in listed}
     assert len(described) == len(listed)
     for name in names & described.keys():

@@ -58,6 +58,6 @@ def test_a_default_group_cannot_be_changed(change, verb):
 
 def test_what_was_stored_without_the_rule_can_be_reset_as_it_was_set(change, monkeypatch):
     with monkeypatch.context() as opted_out:
-        opted_out.setattr(RdsContext, "like_aurora", lambda _: False)
+        opted_out.setattr(RdsContext, "like_aurora", lambda *_: False)
         assert change("Modify", _STATIC | _IMMEDIATE) is None
     assert change("Reset", _STATIC | _IMMEDIATE) is None

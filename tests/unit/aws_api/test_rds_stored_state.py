@@ -88,8 +88,8 @@ def test_unknown_keys_are_ignored_and_preserved(rds):
 
     for spec in specs():
         spec.attributes["aws"] = json.dumps({**json.loads(spec.attributes["aws"]), "later": [1]})
-    rds("ModifyDBCluster", **APP, BacktrackWindow=60)
-    assert rds.cluster("app")["BacktrackWindow"] == 60
+    rds("ModifyDBCluster", **APP, CopyTagsToSnapshot=True)
+    assert rds.cluster("app")["CopyTagsToSnapshot"]
     assert [*rds.snapshots(), *rds.instances()] == ["x", "one"]
     documents = [json.loads(spec.attributes["aws"]) for spec in specs()]
     assert [each["later"] for each in documents] == [[1]] * 3

@@ -1,6 +1,6 @@
-"""Goal: the manual shows the table of differences that the servers apply."""
+"""Goal: the manual shows the table of differences that the servers and the services apply."""
 
-from boreal.engines.differences import manual
+from aws_api.refusals import manual
 from tests.support.manual import DOCS
 
 
