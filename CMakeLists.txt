@@ -13,7 +13,7 @@ file(WRITE "${CMAKE_BINARY_DIR}/boreal.pth" "${path_entry}\n")
 install(FILES "${CMAKE_BINARY_DIR}/boreal.pth" DESTINATION .)
 
 if(BUILT_LIBRARIES)  # see build_support/backend.py
-  install(DIRECTORY "${BUILT_LIBRARIES}/" DESTINATION boreal_libraries)
+  install(DIRECTORY "${BUILT_LIBRARIES}/" DESTINATION boreal_libraries USE_SOURCE_PERMISSIONS)
   return()
 endif()
 
@@ -90,16 +90,14 @@ foreach(shim boreal_shim boreal_mysql_shim)
   target_compile_options(${shim} PRIVATE -U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=0)
 endforeach()
 
-# build_support/backend.py defines POSTGRES_MAJORS, and POSTGRES_HEADERS_N for each.
+# build_support/build_inputs.py defines POSTGRES_MAJORS, and POSTGRES_HEADERS_N for each.
 foreach(major ${POSTGRES_MAJORS})
   boreal_library(boreal_module_${major} compute_node/engines/postgres/extension)
   target_compile_definitions(boreal_module_${major} PRIVATE _GNU_SOURCE)  # ppoll, syscall
-  if(CMAKE_C_COMPILER_ID STREQUAL GNU)
-    # Most of its files take longer to parse PostgreSQL's headers than to compile.
-    target_precompile_headers(boreal_module_${major} PRIVATE <postgres.h> <access/htup_details.h>
-      <access/xact.h> <access/xlog.h> <libpq/libpq.h> <miscadmin.h> <storage/buf_internals.h>
-      <tcop/utility.h> <utils/builtins.h> <utils/guc.h> <utils/rel.h> <utils/syscache.h>)
-  endif()
+  # Its files take longer to parse PostgreSQL's headers than to compile, so they are compiled as
+  # one. Their static names must differ, or two variables would silently become one.
+  set_target_properties(boreal_module_${major} PROPERTIES UNITY_BUILD ON UNITY_BUILD_BATCH_SIZE 0)
+  target_compile_options(boreal_module_${major} PRIVATE -Werror=redundant-decls)
   boreal_library(boreal_aws_${major} boreal/engines/postgres/aws_extensions)
   add_library(boreal_shim_${major} MODULE ${postgres_shim}/pg_abi.c)
   set_target_properties(boreal_shim_${major} PROPERTIES PREFIX "")
@@ -111,3 +109,5 @@ foreach(major ${POSTGRES_MAJORS})
 endforeach()
 
 boreal_library(boreal_mysql_plugin compute_node/engines/mysql/plugin)
+
+include(build_support/extensions.cmake)

@@ -69,7 +69,7 @@ AUTHORITY = --authority="$(abspath $(SECRETS))/tls/ca.crt"
 .PHONY: install setup constraints lock-engines up down global-up global-down long long-status coverage chaos lab lab-mysql simulate differential oracle check format bench bench-mysql soak failover lag readers proto clean
 .PHONY: _install-core _install-dependencies _install-package _install-bytecode _install-engine _start-extras _download-builds
 .PHONY: image kubernetes wheels secrets compose-start compose-up compose-clone compose-down containers
-.PHONY: help docs arm image-extensions large-volume compose-global-up compose-global-down
+.PHONY: help docs arm large-volume compose-global-up compose-global-down
 
 ##@ Install
 
@@ -88,7 +88,7 @@ setup: install     ## install, and add the tools for tests, checks and benchmark
 _install-core:
 	+@$(LOCKED_MAKE) $(STAMP)
 
-$(STAMP): pyproject.toml constraints.txt CMakeLists.txt $(wildcard build_support/*.py) $(C_FILES)
+$(STAMP): pyproject.toml constraints.txt CMakeLists.txt $(wildcard build_support/*.py build_support/*.cmake build_support/*.h) $(C_FILES)
 	@echo "installing into $(VENV) ..."
 	@$(PYTHON) -c '$(CHECK_PYTHON)'
 	@test -x $(BIN)/pip && $(BIN)/python -c '$(CHECK_PYTHON)' 2>/dev/null || \
@@ -275,18 +275,15 @@ kubernetes: $(DEV_STAMP) $(if $(filter no,$(BUILD)),,_download-builds image)  ##
 # recreate every container.
 image:             ## the image of every process (IMAGE=boreal:dev, ENGINE_VERSIONS=17.9)
 	BUILDX_NO_DEFAULT_ATTESTATIONS=1 docker build --force-rm --tag $(IMAGE) --file deploy/Dockerfile \
-		--build-arg ENGINE_VERSIONS="$(ENGINE_VERSIONS)" --build-arg BOREAL_CONDA_CHANNEL $(BUILD_ARGS) .
-
-EXTENSIONS = cron partman pgaudit pg-hint-plan pgvector repack
-image-extensions: BUILD_ARGS = --build-arg DEBIAN=trixie --build-arg DEBIAN_PACKAGES="$(EXTENSIONS:%=postgresql-17-%)"
-image-extensions: image  ## the image on Debian 13, with its PostgreSQL 17 and EXTENSIONS
+		--build-arg ENGINE_VERSIONS="$(ENGINE_VERSIONS)" --build-arg BOREAL_CONDA_CHANNEL \
+		--build-arg BOREAL_DEBIAN_MIRROR $(BUILD_ARGS) .
 
 wheels: setup      ## download all that `make image` needs, for a build without a network (Linux, Python 3.14)
 	@$(BIN)/python deploy/download_wheels.py $(WHEELS)
 	@$(DOWNLOAD) $(WHEELS)/postgresql-17 17
 	@$(DOWNLOAD) $(WHEELS)/postgresql 16
 	@$(BIN)/python -m boreal.engines.mysql.installation $(WHEELS)/mysql
-	@$(BIN)/python build_support/headers.py $(WHEELS)/headers
+	@$(BIN)/python build_support/build_inputs.py $(WHEELS)/build-inputs
 	@$(DOWNLOAD_BUILDS)
 	@uname -sm >$(WHEELS)/platform
 

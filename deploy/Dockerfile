@@ -3,9 +3,6 @@
 #
 # Python packages come from PyPI, and PostgreSQL and MySQL from conda-forge or BOREAL_CONDA_CHANNEL.
 # If `make wheels` has run on this architecture, they come from deploy/wheels and deploy/builds.
-#
-# `make image-extensions` bases it on Debian 13, and adds its PostgreSQL 17 by DEBIAN_PACKAGES.
-ARG DEBIAN=bookworm
 
 # --- Boreal's source, with the C apart: a change to Python code then compiles no C -----------------
 FROM python:3.14-slim-bookworm AS source
@@ -63,8 +60,9 @@ COPY --from=source /c ./
 # A directory in /wheels with C libraries that are compiled already. Only the tests set it.
 ARG BOREAL_BUILT_LIBRARIES=""
 ARG BOREAL_CONDA_CHANNEL
+ARG BOREAL_DEBIAN_MIRROR
 # The metadata needs a README. With the real one, each edit of it would compile the C again.
-RUN touch README.md && BOREAL_POSTGRES_HEADERS=/wheels/headers \
+RUN touch README.md && BOREAL_BUILD_INPUTS=/wheels/build-inputs \
     python3 -m pip --python /opt/boreal install --quiet --no-deps . && rm -rf /root/.cache
 
 # --- PostgreSQL and MySQL --------------------------------------------------------------------------
@@ -97,16 +95,14 @@ RUN set -eu; \
         $ENGINE_VERSIONS
 
 # --- the system, with Aurora's locale --------------------------------------------------------------
-FROM python:3.14-slim-${DEBIAN} AS system
-ARG DEBIAN_PACKAGES=""
+FROM python:3.14-slim-bookworm AS system
 RUN set -eu; \
-    packages="locales $DEBIAN_PACKAGES"; \
-    if ! dpkg --status $packages >/dev/null 2>&1; then \
+    if ! dpkg --status locales >/dev/null 2>&1; then \
         apt-get update; \
-        DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends $packages; \
+        DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends locales; \
     fi; \
     localedef --no-archive -i en_US -f UTF-8 en_US.UTF-8; \
-    rm -rf /var/lib/apt/lists/* /var/lib/postgresql/*
+    rm -rf /var/lib/apt/lists/*
 
 # --- what runs -------------------------------------------------------------------------------------
 FROM system
@@ -135,8 +131,7 @@ engine = Path("/opt/boreal/engine"); find_binaries(engine); find_binaries(engine
 [(shim.install(engine, each), extension.install(engine, each)) for each in MAJORS.values()]; \
 from compute_node.engines.mysql import plugin, shim; \
 shim.install(engine); plugin.install(engine)'; \
-    /opt/boreal/bin/python3 -m boreal.local.install_builds /opt/boreal/engine $ENGINE_VERSIONS \
-        $(find /usr/lib -maxdepth 2 -path '/usr/lib/postgresql/*' -printf '--system=%p')
+    /opt/boreal/bin/python3 -m boreal.local.install_builds /opt/boreal/engine $ENGINE_VERSIONS
 ENV PATH=/opt/boreal/bin:$PATH \
     PYTHONUNBUFFERED=1 \
     XDG_CACHE_HOME=/var/lib/boreal/data/engine/cache \

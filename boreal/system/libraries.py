@@ -17,12 +17,17 @@ install.
 """
 
 
+def find(name: str) -> Path | None:
+    """The file or directory `name` among the built ones; None if the installation lacks it."""
+    spec = find_spec(_DIRECTORY)
+    directories = (spec.submodule_search_locations or ()) if spec else ()
+    return next(filter(Path.exists, (Path(each, name) for each in directories)), None)
+
+
 def path(name: str) -> Path:
     """The file of library `name`. Raises BadUsage if the installation lacks it."""
-    spec = find_spec(_DIRECTORY)
-    for directory in (spec.submodule_search_locations or ()) if spec else ():
-        if (file := Path(directory, f"{name}.so")).exists():
-            return file
+    if file := find(f"{name}.so"):
+        return file
     raise BadUsage(
         f"this installation of Boreal lacks its C library {name}.so. Install Boreal again with "
         "pip; in a checkout, run `make setup`"

@@ -144,7 +144,7 @@ def _exec_postgres_client(login: Login, name: str, arguments: Sequence[str]) -> 
     from boreal.engines import majors
     from boreal.engines.postgres.installation import client_program
 
-    program = str(client_program(name, majors.numbered(login.major)))
+    program = client_program(name, majors.numbered(login.major))
     variables = {
         "PGHOST": login.host,
         "PGPORT": str(login.port),
@@ -152,6 +152,11 @@ def _exec_postgres_client(login: Login, name: str, arguments: Sequence[str]) -> 
         "PGDATABASE": DATABASES[POSTGRES],
         "PGPASSWORD": login.password,  # not an argument: those everybody can see
     }
+    if name == "pg_repack":  # built with Boreal, and run with the engine's libpq
+        from boreal.engines.postgres.packaged_extensions import repack_client
+
+        variables["LD_LIBRARY_PATH"] = str(program.parent.with_name("lib"))
+        program = repack_client()
     os.execve(program, [program, *arguments], for_client(variables))  # noqa: S606 - it takes over
 
 
@@ -250,6 +255,19 @@ CLIENTS = (
         Examples:
           boreal pgbench --initialize --scale 10
           until boreal pgbench -c 4 -T 60; do sleep 1; done
+        """,
+    ),
+    _client(
+        POSTGRES,
+        "pg_repack",
+        """Rewrite bloated tables online, with a pg_repack that matches the cluster's extension.
+
+        ARGUMENTS are passed to pg_repack. As on Aurora, it needs `CREATE EXTENSION pg_repack` and
+        --no-superuser-check. See docs/extensions.md.
+
+        \b
+        Examples:
+          boreal pg_repack --no-superuser-check --table=orders
         """,
     ),
     _client(

@@ -73,8 +73,8 @@ def _downloads() -> Iterator[None]:
             if not (_WHEELS / name).exists():
                 added.callback(shutil.rmtree, _WHEELS / name)
                 shutil.copytree(cached.home, _WHEELS / name, symlinks=True)
-        if not (_WHEELS / "headers").exists():
-            added.callback(shutil.rmtree, _WHEELS / "headers", ignore_errors=True)
+        if not (_WHEELS / "build-inputs").exists():
+            added.callback(shutil.rmtree, _WHEELS / "build-inputs", ignore_errors=True)
         if not any(_WHEELS.glob("*.whl")):
             added.callback(_remove_wheels)
         if not (marker := _WHEELS / "platform").exists():

@@ -19,7 +19,7 @@ from pathlib import Path
 
 from boreal.engines import locales
 from boreal.engines.majors import ORIGINAL, Major
-from boreal.engines.postgres import aws_extensions
+from boreal.engines.postgres import aws_extensions, packaged_extensions
 from boreal.engines.postgres.build_choices import allowed_extensions
 from boreal.engines.postgres.installation import (
     BUNDLED,
@@ -129,6 +129,7 @@ def find_binaries(into: Path, postgres: str = BUNDLED) -> PostgresBinaries:
         installed, whole_directories=linked, allowed=allowed_extensions(into, installed)
     )
     files |= vector | aws_extensions.files(installed, into.absolute())
+    files |= packaged_extensions.files(installed, into.absolute())
     # The tree is named after its content, so concurrent processes agree on the name.
     listed = sorted((place, str(what)) for place, what in files.items())
     content = repr((version, linked, _COPIED, listed))

@@ -110,6 +110,7 @@ POLICIES = {
     **dict.fromkeys(("postgis", "postgis_raster"), _POSTGIS),
     **dict.fromkeys(("address_standardizer", "address_standardizer_data_us"), _POSTGIS),
     "postgis_topology": replace(_POSTGIS, grants=extension_scripts.writable("topology")),
+    "hypopg": _for_managers("its indexes exist only in the session's plans"),
     "pg_cron": _for_managers("no job runs as a role of Boreal", extension_scripts.PG_CRON),
     "pgaudit": _for_managers("writes to the server's log", extension_scripts.PGAUDIT),
     "pg_repack": _for_managers("rewrites the user's own tables", extension_scripts.PG_REPACK),

@@ -350,14 +350,21 @@ def lay_out(
 
 
 def _extension_file(path: Path, policies: Mapping[str, extensions.Policy]) -> Content:
-    """An extension's control file or script, rewritten if it has a policy."""
-    name = path.name.removesuffix(".control").partition("--")[0]
-    if name not in policies:
+    """An extension's control file or script: its text if a policy changes it, else its path."""
+    if _extension_of(path) not in policies:
         return path
-    text = path.read_text()
+    changed = rewritten(path, policies)
+    return path if changed == path.read_text() else changed
+
+
+def rewritten(path: Path, policies: Mapping[str, extensions.Policy]) -> str:
+    """The text of an extension's control file or script, as its policy changes it."""
     change = extensions.control_file if path.suffix == ".control" else extensions.script
-    changed = change(name, text, policies)
-    return path if changed == text else changed
+    return change(_extension_of(path), path.read_text(), policies)
+
+
+def _extension_of(path: Path) -> str:
+    return path.name.removesuffix(".control").partition("--")[0]
 
 
 if __name__ == "__main__":

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType
 
 from boreal.engines import formulas
+from boreal.engines.postgres import packaged_extensions
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.postgres.trial_start import Setting, trial_start
 from boreal.errors import BadUsage
@@ -75,6 +76,7 @@ CRON_SETTINGS: Mapping[str, str] = MappingProxyType(
     {"cron.use_background_workers": "on", "cron.enable_superuser_jobs": "off"}
 )
 """The settings that instances add if they load pg_cron."""
+_OWN_BUILD = "Choose a build with it by `boreal engines default`: see docs/extensions.md"
 _BUILT_IN = "rdsutils"
 """The name of Aurora's own preloaded library, which AWS's guides list. It is ignored: Boreal's
 extension takes its place.
@@ -262,7 +264,6 @@ def _check_preloaded(engine: PostgresBinaries, libraries: str) -> None:
     """Raise BadUsage if a library to preload is missing: PostgreSQL would not start."""
     for name in _library_names(libraries):
         if not engine.has_library(name):
-            raise BadUsage(
-                f"{PRELOADED}: PostgreSQL has no library {name!r}. Choose a build with it by "
-                "`boreal engines default`, or use the image with extensions: see docs/extensions.md"
-            )
+            is_packaged = name in packaged_extensions.LIBRARIES
+            remedy = packaged_extensions.NOT_BUILT if is_packaged else _OWN_BUILD
+            raise BadUsage(f"{PRELOADED}: PostgreSQL has no library {name!r}. {remedy}")

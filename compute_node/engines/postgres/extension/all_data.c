@@ -49,8 +49,8 @@ static const struct
 			   {UserMappingRelationId, Anum_pg_user_mapping_umoptions},
 			   {SubscriptionRelationId, Anum_pg_subscription_subconninfo}};
 
-static ExecutorCheckPerms_hook_type next_check_permissions;
-static get_relation_info_hook_type next_relation_info;
+static ExecutorCheckPerms_hook_type all_data_next_check_permissions;
+static get_relation_info_hook_type all_data_next_relation_info;
 static get_relation_stats_hook_type next_column_statistics;
 
 /* Those of `wanted` that were granted on the whole relation. */
@@ -128,7 +128,7 @@ is_permitted(const RTEPermissionInfo *needed)
 }
 
 static void
-refuse(Oid relation)
+refuse_access(Oid relation)
 {
 	aclcheck_error(ACLCHECK_NO_PRIV, get_relkind_objtype(get_rel_relkind(relation)),
 				   get_rel_name(relation));
@@ -136,7 +136,7 @@ refuse(Oid relation)
 
 /* It follows PostgreSQL's own check, for every plan and for COPY. */
 static bool
-on_check_permissions(List *entries, List *permissions, bool reports)
+all_data_on_check_permissions(List *entries, List *permissions, bool reports)
 {
 	ListCell *cell;
 
@@ -147,20 +147,21 @@ on_check_permissions(List *entries, List *permissions, bool reports)
 		if (is_permitted(needed))
 			continue;
 		if (reports)
-			refuse(needed->relid);
+			refuse_access(needed->relid);
 		return false;
 	}
-	return !next_check_permissions || next_check_permissions(entries, permissions, reports);
+	return !all_data_next_check_permissions ||
+		   all_data_next_check_permissions(entries, permissions, reports);
 }
 
 /* --- statistics ------------------------------------------------------------------------------ */
 
 /* Adds "starelid <> catalog" to every scan of pg_statistic, also in a function that is inlined. */
 static void
-on_relation_info(PlannerInfo *root, Oid relation, bool is_parent, RelOptInfo *info)
+all_data_on_relation_info(PlannerInfo *root, Oid relation, bool is_parent, RelOptInfo *info)
 {
-	if (next_relation_info)
-		next_relation_info(root, relation, is_parent, info);
+	if (all_data_next_relation_info)
+		all_data_next_relation_info(root, relation, is_parent, info);
 	if (relation != StatisticRelationId)
 		return;
 	for (size_t i = 0; i < lengthof(secrets); i++)
@@ -229,7 +230,7 @@ list_limited_tables(void)
  * on a table shows that it has written there.
  */
 static void
-on_transaction(XactEvent event, void *unused)
+all_data_on_transaction(XactEvent event, void *unused)
 {
 	ListCell *cell;
 
@@ -247,19 +248,19 @@ on_transaction(XactEvent event, void *unused)
 		SET_LOCKTAG_RELATION(tag, MyDatabaseId, table);
 		if (is_lock_held(&tag, RowExclusiveLock) && is_limited(table, MySubscription->owner) &&
 			!granted_on_relation(table, MySubscription->owner, WRITES))
-			refuse(table);
+			refuse_access(table);
 	}
 }
 
 void
 init_all_data(void)
 {
-	next_check_permissions = ExecutorCheckPerms_hook;
-	ExecutorCheckPerms_hook = on_check_permissions;
-	next_relation_info = get_relation_info_hook;
-	get_relation_info_hook = on_relation_info;
+	all_data_next_check_permissions = ExecutorCheckPerms_hook;
+	ExecutorCheckPerms_hook = all_data_on_check_permissions;
+	all_data_next_relation_info = get_relation_info_hook;
+	get_relation_info_hook = all_data_on_relation_info;
 	next_column_statistics = get_relation_stats_hook;
 	get_relation_stats_hook = on_column_statistics;
 	CacheRegisterSyscacheCallback(SUBSCRIPTIONRELMAP, forget_tables, 0);
-	RegisterXactCallback(on_transaction, NULL);
+	RegisterXactCallback(all_data_on_transaction, NULL);
 }

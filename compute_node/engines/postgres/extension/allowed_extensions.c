@@ -15,7 +15,7 @@
 
 static char *configured;
 
-static object_access_hook_type next_access;
+static object_access_hook_type allowed_extensions_next_access;
 
 static bool
 is_allowed(const char *name)
@@ -51,7 +51,8 @@ new_extension_name(Oid extension)
 
 /* It runs before the extension's script, also for each extension that CASCADE adds. */
 static void
-on_access(ObjectAccessType access, Oid class, Oid object, int column, void *argument)
+allowed_extensions_on_access(ObjectAccessType access, Oid class, Oid object, int column,
+							 void *argument)
 {
 	if (access == OAT_POST_CREATE && class == ExtensionRelationId && !GetSessionUserIsSuperuser())
 	{
@@ -63,8 +64,8 @@ on_access(ObjectAccessType access, Oid class, Oid object, int column, void *argu
 					 errmsg("permission denied to create extension \"%s\"", name),
 					 errhint("This extension is not specified in \"rds.allowed_extensions\".")));
 	}
-	if (next_access)
-		next_access(access, class, object, column, argument);
+	if (allowed_extensions_next_access)
+		allowed_extensions_next_access(access, class, object, column, argument);
 }
 
 void
@@ -73,6 +74,6 @@ init_allowed_extensions(void)
 	DefineCustomStringVariable("rds.allowed_extensions",
 							   "Lists the extensions that users may create.", NULL, &configured,
 							   "*", PGC_SIGHUP, 0, NULL, NULL, NULL);
-	next_access = object_access_hook;
-	object_access_hook = on_access;
+	allowed_extensions_next_access = object_access_hook;
+	object_access_hook = allowed_extensions_on_access;
 }

@@ -24,8 +24,8 @@
 #define TEMPLATE "template1"
 #define BLUE_GREEN_ROLE "boreal_blue_green"
 
-static ClientAuthentication_hook_type prev_auth_hook;
-static ProcessUtility_hook_type next_utility;
+static ClientAuthentication_hook_type aurora_access_prev_auth_hook;
+static ProcessUtility_hook_type aurora_access_next_utility;
 
 /* --- the system databases -------------------------------------------------------------------- */
 
@@ -34,7 +34,7 @@ static ProcessUtility_hook_type next_utility;
  * name would lack the CONNECT privilege.
  */
 static void
-on_authenticated(Port *port, int status)
+aurora_access_on_authenticated(Port *port, int status)
 {
 	if (like_aurora && status != STATUS_EOF && strcmp(port->database_name, CLOSED_DATABASE) == 0 &&
 		port->hba->auth_method != uaPeer && strcmp(port->user_name, BLUE_GREEN_ROLE) != 0)
@@ -43,8 +43,8 @@ on_authenticated(Port *port, int status)
 							   "database \"%s\", %s",
 							   port->remote_host, port->user_name, port->database_name,
 							   uses_tls(port) ? "SSL encryption" : "no encryption")));
-	if (prev_auth_hook)
-		prev_auth_hook(port, status);
+	if (aurora_access_prev_auth_hook)
+		aurora_access_prev_auth_hook(port, status);
 }
 
 /* An option without an argument was given as DEFAULT. */
@@ -86,17 +86,18 @@ disables_template(const Node *statement)
 }
 
 static void
-on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext source,
-		   ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
-		   QueryCompletion *completion)
+aurora_access_on_utility(PlannedStmt *planned, const char *text, bool is_read_only,
+						 ProcessUtilityContext source, ParamListInfo parameters,
+						 QueryEnvironment *environment, DestReceiver *receiver,
+						 QueryCompletion *completion)
 {
 	if (disables_template(planned->utilityStmt) && !superuser())
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE),
 						errmsg("database \"%s\" must stay an open template: Boreal connects to it",
 							   TEMPLATE),
 						errhint("Create a template of your own, and name it in CREATE DATABASE.")));
-	next_utility(planned, text, is_read_only, source, parameters, environment, receiver,
-				 completion);
+	aurora_access_next_utility(planned, text, is_read_only, source, parameters, environment,
+							   receiver, completion);
 }
 
 /* --- WAL positions --------------------------------------------------------------------------- */
@@ -150,8 +151,9 @@ init_aurora_access(void)
 	define_position("boreal.wal_insert_lsn", show_insert_lsn);
 	define_position("boreal.wal_flush_lsn", show_flush_lsn);
 	define_position("boreal.wal_replay_lsn", show_replay_lsn);
-	prev_auth_hook = ClientAuthentication_hook;
-	ClientAuthentication_hook = on_authenticated;
-	next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
-	ProcessUtility_hook = on_utility;
+	aurora_access_prev_auth_hook = ClientAuthentication_hook;
+	ClientAuthentication_hook = aurora_access_on_authenticated;
+	aurora_access_next_utility =
+		ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	ProcessUtility_hook = aurora_access_on_utility;
 }

@@ -20,7 +20,7 @@
 
 #define STORAGE_SLOT "boreal"
 
-static ProcessUtility_hook_type next_utility;
+static ProcessUtility_hook_type aurora_checks_next_utility;
 
 /* --- built-in functions ---------------------------------------------------------------------- */
 
@@ -129,13 +129,14 @@ check_command(const Node *statement)
 }
 
 static void
-on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext source,
-		   ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
-		   QueryCompletion *completion)
+aurora_checks_on_utility(PlannedStmt *planned, const char *text, bool is_read_only,
+						 ProcessUtilityContext source, ParamListInfo parameters,
+						 QueryEnvironment *environment, DestReceiver *receiver,
+						 QueryCompletion *completion)
 {
 	check_command(planned->utilityStmt);
-	next_utility(planned, text, is_read_only, source, parameters, environment, receiver,
-				 completion);
+	aurora_checks_next_utility(planned, text, is_read_only, source, parameters, environment,
+							   receiver, completion);
 }
 
 /*
@@ -143,7 +144,7 @@ on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
  * first commit, which ends InitPostgres.
  */
 static void
-on_transaction(XactEvent event, void *unused)
+aurora_checks_on_transaction(XactEvent event, void *unused)
 {
 	static bool has_logged_in;
 
@@ -161,7 +162,8 @@ void
 init_aurora_checks(void)
 {
 	wrap_functions();
-	next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
-	ProcessUtility_hook = on_utility;
-	RegisterXactCallback(on_transaction, NULL);
+	aurora_checks_next_utility =
+		ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	ProcessUtility_hook = aurora_checks_on_utility;
+	RegisterXactCallback(aurora_checks_on_transaction, NULL);
 }

@@ -34,7 +34,7 @@
 
 #define DISABLED_CHECK '-' /* a contype that PostgreSQL ignores */
 
-static ProcessUtility_hook_type next_utility;
+static ProcessUtility_hook_type binary_upgrade_next_utility;
 
 /* --- domains --------------------------------------------------------------------------------- */
 
@@ -100,7 +100,7 @@ find_column(Node *node, void *found)
 
 /* CASE WHEN column IS NULL THEN key ELSE key END has the key's type, collation and dependencies. */
 static Node *
-wrapped(Node *key)
+wrapped_key(Node *key)
 {
 	Node *column = key; /* a key without a column is tested itself */
 	NullTest *test = makeNode(NullTest);
@@ -130,7 +130,7 @@ wrap_key(PartitionSpec *key)
 
 		if (part->expr)
 		{
-			part->expr = wrapped(part->expr);
+			part->expr = wrapped_key(part->expr);
 			has_expression = true;
 		}
 	}
@@ -161,9 +161,10 @@ unwrap_key(const RangeVar *table)
 /* --- the hook -------------------------------------------------------------------------------- */
 
 static void
-on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext source,
-		   ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
-		   QueryCompletion *completion)
+binary_upgrade_on_utility(PlannedStmt *planned, const char *text, bool is_read_only,
+						  ProcessUtilityContext source, ParamListInfo parameters,
+						  QueryEnvironment *environment, DestReceiver *receiver,
+						  QueryCompletion *completion)
 {
 	const Node *statement = planned->utilityStmt;
 	List *domain = NIL;
@@ -179,8 +180,8 @@ on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
 		if (wrap_key(((CreateStmt *) planned->utilityStmt)->partspec))
 			wrapped_table = ((const CreateStmt *) statement)->relation;
 	}
-	next_utility(planned, text, is_read_only, source, parameters, environment, receiver,
-				 completion);
+	binary_upgrade_next_utility(planned, text, is_read_only, source, parameters, environment,
+								receiver, completion);
 	if (domain || wrapped_table)
 		CommandCounterIncrement();
 	if (domain)
@@ -192,6 +193,7 @@ on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
 void
 init_binary_upgrade(void)
 {
-	next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
-	ProcessUtility_hook = on_utility;
+	binary_upgrade_next_utility =
+		ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	ProcessUtility_hook = binary_upgrade_on_utility;
 }

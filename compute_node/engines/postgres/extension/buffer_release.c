@@ -67,7 +67,7 @@ typedef struct
 } PageRange;
 
 static uint32
-state_of(int id)
+buffer_release_state_of(int id)
 {
 	return pg_atomic_read_u32(&GetBufferDescriptor(id)->state);
 }
@@ -106,7 +106,7 @@ count_buffers(void)
 
 	for (int id = 0; id < NBuffers; id++)
 	{
-		const uint32 state = state_of(id);
+		const uint32 state = buffer_release_state_of(id);
 
 		if (state & BM_TAG_VALID)
 		{
@@ -129,7 +129,7 @@ static void
 age_buffers(void)
 {
 	for (int id = 0; id < NBuffers; id++)
-		if (BUF_STATE_GET_USAGECOUNT(state_of(id)) > 0)
+		if (BUF_STATE_GET_USAGECOUNT(buffer_release_state_of(id)) > 0)
 		{
 			BufferDesc *buffer = GetBufferDescriptor(id);
 			const uint32 state = LockBufHdr(buffer);
@@ -228,7 +228,7 @@ release_run(int first, int count, int max_usage)
 	{
 		const bool inside = id < first + count;
 
-		if (inside && is_evictable(state_of(id), max_usage) &&
+		if (inside && is_evictable(buffer_release_state_of(id), max_usage) &&
 			evict_and_pin(GetBufferDescriptor(id), max_usage))
 		{
 			evicted++;
@@ -262,7 +262,7 @@ release_cold(int wanted, int max_usage)
 		int found = 0;
 
 		for (first = end; first > Max(end - run_length(), 0) && evicted + found < wanted;)
-			if (is_evictable(state_of(--first), max_usage))
+			if (is_evictable(buffer_release_state_of(--first), max_usage))
 			{
 				write_if_dirty(GetBufferDescriptor(first));
 				found++;
@@ -294,7 +294,8 @@ has_resident_empty_buffer(int first, int count)
 		elog(ERROR, "could not find the resident shared buffers: %m");
 	for (size_t page = 0; page < pages.length / size; page++)
 		if ((resident[page] & 1) &&
-			!(state_of((pages.start + page * size - BufferBlocks) / BLCKSZ) & BM_TAG_VALID))
+			!(buffer_release_state_of((pages.start + page * size - BufferBlocks) / BLCKSZ) &
+			  BM_TAG_VALID))
 			return true;
 	return false;
 }

@@ -23,8 +23,8 @@
 
 static bool bypass_rls;
 
-static ProcessUtility_hook_type next_utility;
-static post_parse_analyze_hook_type next_analyzed;
+static ProcessUtility_hook_type bypass_rls_next_utility;
+static post_parse_analyze_hook_type bypass_rls_next_analyzed;
 
 static List **
 options_of(Node *statement)
@@ -84,9 +84,10 @@ apply_option(const Node *statement, DefElem *option)
 }
 
 static void
-on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext source,
-		   ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
-		   QueryCompletion *completion)
+bypass_rls_on_utility(PlannedStmt *planned, const char *text, bool is_read_only,
+					  ProcessUtilityContext source, ParamListInfo parameters,
+					  QueryEnvironment *environment, DestReceiver *receiver,
+					  QueryCompletion *completion)
 {
 	const RenameStmt *rename = (const RenameStmt *) planned->utilityStmt;
 	const bool renames_role = IsA(rename, RenameStmt) && rename->renameType == OBJECT_ROLE;
@@ -99,8 +100,8 @@ on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
 		planned = copyObject(planned);
 		option = take_option(options_of(planned->utilityStmt));
 	}
-	next_utility(planned, text, is_read_only, source, parameters, environment, receiver,
-				 completion);
+	bypass_rls_next_utility(planned, text, is_read_only, source, parameters, environment, receiver,
+							completion);
 	if (option)
 		apply_option(planned->utilityStmt, option);
 	if (renames_role && !superuser())
@@ -131,10 +132,10 @@ exempt_tables(const Query *query)
 }
 
 static void
-on_analyzed(ParseState *state, Query *query, JumbleState *jumble)
+bypass_rls_on_analyzed(ParseState *state, Query *query, JumbleState *jumble)
 {
-	if (next_analyzed)
-		next_analyzed(state, query, jumble);
+	if (bypass_rls_next_analyzed)
+		bypass_rls_next_analyzed(state, query, jumble);
 	/* A function that runs as its owner keeps the policies. */
 	if (bypass_rls && query->commandType == CMD_SELECT && GetUserId() == GetSessionUserId() &&
 		is_rds_superuser(GetUserId()) && has_createrole_privilege(GetUserId()))
@@ -147,8 +148,8 @@ init_bypass_rls(void)
 	DefineCustomBoolVariable(
 		"boreal.bypass_rls", "Lets the master user's SELECT ... FROM ONLY ignore row security.",
 		NULL, &bypass_rls, false, PGC_BACKEND, GUC_NO_SHOW_ALL, NULL, NULL, NULL);
-	next_analyzed = post_parse_analyze_hook;
-	post_parse_analyze_hook = on_analyzed;
-	next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
-	ProcessUtility_hook = on_utility;
+	bypass_rls_next_analyzed = post_parse_analyze_hook;
+	post_parse_analyze_hook = bypass_rls_on_analyzed;
+	bypass_rls_next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	ProcessUtility_hook = bypass_rls_on_utility;
 }

@@ -21,7 +21,7 @@ locks_out_readers_of_catalog(const LockInstanceData *lock)
 }
 
 static void
-on_transaction(XactEvent event, void *unused)
+catalog_locks_on_transaction(XactEvent event, void *unused)
 {
 	const LockData *held;
 
@@ -42,5 +42,5 @@ on_transaction(XactEvent event, void *unused)
 void
 init_catalog_locks(void)
 {
-	RegisterXactCallback(on_transaction, NULL);
+	RegisterXactCallback(catalog_locks_on_transaction, NULL);
 }

@@ -15,7 +15,7 @@
 
 #define LOGINS_PIPE "boreal/logins.pipe"
 
-static ClientAuthentication_hook_type prev_auth_hook;
+static ClientAuthentication_hook_type client_notice_prev_auth_hook;
 
 static void
 notify_agent(void)
@@ -31,17 +31,17 @@ notify_agent(void)
 
 /* Only the agent uses "peer". */
 static void
-on_authenticated(Port *port, int status)
+client_notice_on_authenticated(Port *port, int status)
 {
 	if (status == STATUS_OK && port->hba->auth_method != uaPeer && RecoveryInProgress())
 		notify_agent();
-	if (prev_auth_hook)
-		prev_auth_hook(port, status);
+	if (client_notice_prev_auth_hook)
+		client_notice_prev_auth_hook(port, status);
 }
 
 void
 init_client_notice(void)
 {
-	prev_auth_hook = ClientAuthentication_hook;
-	ClientAuthentication_hook = on_authenticated;
+	client_notice_prev_auth_hook = ClientAuthentication_hook;
+	ClientAuthentication_hook = client_notice_on_authenticated;
 }

@@ -216,7 +216,7 @@ on_permission_check(List *tables, List *permissions, bool must_raise)
 
 /* An apply worker passes neither hook, and would skip the updates of rows that it cannot find. */
 static void
-on_transaction(XactEvent event, void *unused)
+collation_versions_on_transaction(XactEvent event, void *unused)
 {
 	ListCell *cell;
 
@@ -248,5 +248,5 @@ init_collation_versions(void)
 	get_relation_info_hook = on_planned_relation;
 	next_permissions_hook = ExecutorCheckPerms_hook;
 	ExecutorCheckPerms_hook = on_permission_check;
-	RegisterXactCallback(on_transaction, NULL);
+	RegisterXactCallback(collation_versions_on_transaction, NULL);
 }

@@ -34,7 +34,7 @@
 
 Oid command_user;
 
-static ProcessUtility_hook_type prev_utility_hook;
+static ProcessUtility_hook_type commands_prev_utility_hook;
 
 bool
 is_rds_superuser(Oid role)
@@ -161,7 +161,7 @@ extends_search_path(const AlterDatabaseSetStmt *alter)
 }
 
 static bool
-needs_superuser(const Node *statement)
+commands_needs_superuser(const Node *statement)
 {
 	if (IsA(statement, AlterDatabaseSetStmt))
 		return extends_search_path((const AlterDatabaseSetStmt *) statement);
@@ -243,7 +243,8 @@ run(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityCon
 	ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
 	QueryCompletion *completion)
 {
-	ProcessUtility_hook_type next = prev_utility_hook ? prev_utility_hook : standard_ProcessUtility;
+	ProcessUtility_hook_type next =
+		commands_prev_utility_hook ? commands_prev_utility_hook : standard_ProcessUtility;
 	Oid outer = command_user;
 
 	PG_TRY();
@@ -259,9 +260,10 @@ run(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityCon
 }
 
 static void
-on_command(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext context,
-		   ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
-		   QueryCompletion *completion)
+commands_on_command(PlannedStmt *planned, const char *text, bool is_read_only,
+					ProcessUtilityContext context, ParamListInfo parameters,
+					QueryEnvironment *environment, DestReceiver *receiver,
+					QueryCompletion *completion)
 {
 	const Node *statement = planned->utilityStmt;
 	NodeTag kind = nodeTag(statement); /* a commit may free the tree */
@@ -284,7 +286,7 @@ on_command(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
 		wait_for_rpo(); /* it has no transaction callback */
 		announce_remote_apply();
 	}
-	if ((needs_superuser(statement) && !superuser() && is_rds_superuser(GetUserId())) ||
+	if ((commands_needs_superuser(statement) && !superuser() && is_rds_superuser(GetUserId())) ||
 		is_comparison_lock(statement))
 	{
 		PlannedStmt *resolved = resolve_names(planned);
@@ -307,7 +309,8 @@ on_any_command(PlannedStmt *planned, const char *text, bool is_read_only,
 	ReplicationMembers before = follows ? list_replication_members() : (ReplicationMembers){0};
 	bool logs_table = sets_logged(planned->utilityStmt);
 
-	on_command(planned, text, is_read_only, context, parameters, environment, receiver, completion);
+	commands_on_command(planned, text, is_read_only, context, parameters, environment, receiver,
+						completion);
 	if (follows)
 		sync_replication_attribute(before);
 	if (logs_table)
@@ -317,6 +320,6 @@ on_any_command(PlannedStmt *planned, const char *text, bool is_read_only,
 void
 init_commands(void)
 {
-	prev_utility_hook = ProcessUtility_hook;
+	commands_prev_utility_hook = ProcessUtility_hook;
 	ProcessUtility_hook = on_any_command;
 }

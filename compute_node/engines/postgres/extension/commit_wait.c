@@ -24,7 +24,7 @@
 #include "tcop/utility.h"
 #include "utils/guc_hooks.h"
 
-static ProcessUtility_hook_type prev_utility_hook;
+static ProcessUtility_hook_type commit_wait_prev_utility_hook;
 
 static bool is_committing;
 static sigset_t outer_signals;
@@ -90,7 +90,7 @@ end_commit(bool ends_statement)
 }
 
 static void
-on_transaction(XactEvent event, void *unused)
+commit_wait_on_transaction(XactEvent event, void *unused)
 {
 	(void) unused;
 	if (event == XACT_EVENT_PRE_PREPARE ||
@@ -111,9 +111,10 @@ finishes_prepared_transaction(const Node *statement)
 }
 
 static void
-on_command(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext context,
-		   ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
-		   QueryCompletion *completion)
+commit_wait_on_command(PlannedStmt *planned, const char *text, bool is_read_only,
+					   ProcessUtilityContext context, ParamListInfo parameters,
+					   QueryEnvironment *environment, DestReceiver *receiver,
+					   QueryCompletion *completion)
 {
 	const volatile bool finishes = finishes_prepared_transaction(planned->utilityStmt);
 
@@ -121,7 +122,7 @@ on_command(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
 		begin_commit(true);
 	PG_TRY();
 	{
-		(prev_utility_hook ? prev_utility_hook : standard_ProcessUtility)(
+		(commit_wait_prev_utility_hook ? commit_wait_prev_utility_hook : standard_ProcessUtility)(
 			planned, text, is_read_only, context, parameters, environment, receiver, completion);
 	}
 	PG_FINALLY();
@@ -135,7 +136,7 @@ on_command(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
 void
 init_commit_wait(void)
 {
-	prev_utility_hook = ProcessUtility_hook;
-	ProcessUtility_hook = on_command;
-	RegisterXactCallback(on_transaction, NULL);
+	commit_wait_prev_utility_hook = ProcessUtility_hook;
+	ProcessUtility_hook = commit_wait_on_command;
+	RegisterXactCallback(commit_wait_on_transaction, NULL);
 }

@@ -80,7 +80,7 @@ is_comparison_lock(const Node *statement)
 }
 
 static void
-on_transaction(XactEvent event, void *unused)
+cutover_on_transaction(XactEvent event, void *unused)
 {
 	(void) unused;
 	if (event != XACT_EVENT_PRE_COMMIT && event != XACT_EVENT_PRE_PREPARE)
@@ -118,5 +118,5 @@ init_cutover(void)
 	DefineCustomStringVariable("boreal.client_commits", "Counts the clients' commits that wrote.",
 							   NULL, &unused, "", PGC_INTERNAL, GUC_NO_SHOW_ALL, NULL, NULL,
 							   show_client_commits);
-	RegisterXactCallback(on_transaction, NULL);
+	RegisterXactCallback(cutover_on_transaction, NULL);
 }

@@ -98,7 +98,7 @@ on_executor_end(QueryDesc *query)
 
 /* The wait for the write quorum lies between the two events. */
 static void
-on_transaction(XactEvent event, pg_attribute_unused() void *unused)
+database_latency_on_transaction(XactEvent event, pg_attribute_unused() void *unused)
 {
 	static instr_time began;
 	instr_time took;
@@ -150,5 +150,5 @@ init_database_latency(void)
 							   show_entries);
 	next_end = ExecutorEnd_hook ? ExecutorEnd_hook : standard_ExecutorEnd;
 	ExecutorEnd_hook = on_executor_end;
-	RegisterXactCallback(on_transaction, NULL);
+	RegisterXactCallback(database_latency_on_transaction, NULL);
 }

@@ -23,7 +23,7 @@
 static char *delegated;
 static bool allows_drop_cascade;
 
-static ProcessUtility_hook_type next_utility;
+static ProcessUtility_hook_type delegated_extensions_next_utility;
 
 static bool
 is_delegate(Oid role)
@@ -97,9 +97,10 @@ check_drop(const DropStmt *drop)
 }
 
 static void
-on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext source,
-		   ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
-		   QueryCompletion *completion)
+delegated_extensions_on_utility(PlannedStmt *planned, const char *text, bool is_read_only,
+								ProcessUtilityContext source, ParamListInfo parameters,
+								QueryEnvironment *environment, DestReceiver *receiver,
+								QueryCompletion *completion)
 {
 	const bool needs_privilege = needs_create_privilege(planned->utilityStmt);
 
@@ -107,8 +108,8 @@ on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
 		check_drop((const DropStmt *) planned->utilityStmt);
 	if (needs_privilege)
 		set_create_privilege(true);
-	next_utility(planned, text, is_read_only, source, parameters, environment, receiver,
-				 completion);
+	delegated_extensions_next_utility(planned, text, is_read_only, source, parameters, environment,
+									  receiver, completion);
 	if (needs_privilege)
 		set_create_privilege(false);
 }
@@ -128,6 +129,7 @@ init_delegated_extensions(void)
 							 "Shows whether the user may run this script as a delegate.", NULL,
 							 &unused, false, PGC_INTERNAL, GUC_NO_SHOW_ALL, NULL, NULL,
 							 show_is_delegated);
-	next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
-	ProcessUtility_hook = on_utility;
+	delegated_extensions_next_utility =
+		ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	ProcessUtility_hook = delegated_extensions_on_utility;
 }

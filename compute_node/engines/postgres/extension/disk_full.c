@@ -26,7 +26,7 @@ enum { CHECK_MS = 50, MAX_PAUSES = 20 };
 typedef enum { OTHER, WRITE, DROP } StatementKind;
 
 static ExecutorRun_hook_type next_run;
-static ProcessUtility_hook_type next_utility;
+static ProcessUtility_hook_type disk_full_next_utility;
 static bool (*is_disk_full)(void);
 static void (*count_drop)(void);
 static bool (*wal_outruns_disk)(uint64 end);
@@ -36,7 +36,7 @@ static TimeoutId timer = MAX_TIMEOUTS;
 static volatile sig_atomic_t canceled;
 
 static void
-refuse(void)
+refuse_write(void)
 {
 	ereport(ERROR,
 			(errcode(ERRCODE_DISK_FULL), errmsg("cannot write: the storage nodes' disks are full"),
@@ -70,7 +70,7 @@ begin_statement(StatementKind kind)
 		MyProcPort->hba->auth_method == uaPeer)
 		return false;
 	if (is_disk_full())
-		(kind == DROP ? count_drop : refuse)();
+		(kind == DROP ? count_drop : refuse_write)();
 	canceled = false;
 	if (kind == WRITE)
 	{
@@ -102,7 +102,7 @@ fail_statement(void)
 		PG_RE_THROW();
 	MemoryContextSwitchTo(TopMemoryContext);
 	FlushErrorState();
-	refuse();
+	refuse_write();
 }
 
 static void
@@ -162,21 +162,22 @@ kind_of(Node *statement)
 }
 
 static void
-on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext source,
-		   ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
-		   QueryCompletion *completion)
+disk_full_on_utility(PlannedStmt *planned, const char *text, bool is_read_only,
+					 ProcessUtilityContext source, ParamListInfo parameters,
+					 QueryEnvironment *environment, DestReceiver *receiver,
+					 QueryCompletion *completion)
 {
 
 	if (source == PROCESS_UTILITY_SUBCOMMAND || !begin_statement(kind_of(planned->utilityStmt)))
 	{
-		next_utility(planned, text, is_read_only, source, parameters, environment, receiver,
-					 completion);
+		disk_full_next_utility(planned, text, is_read_only, source, parameters, environment,
+							   receiver, completion);
 		return;
 	}
 	PG_TRY();
 	{
-		next_utility(planned, text, is_read_only, source, parameters, environment, receiver,
-					 completion);
+		disk_full_next_utility(planned, text, is_read_only, source, parameters, environment,
+							   receiver, completion);
 	}
 	PG_CATCH();
 	{
@@ -188,7 +189,7 @@ on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
 
 /* A subscription runs no statements. It waits, because an error may disable it. */
 static void
-on_transaction(XactEvent event, void *unused)
+disk_full_on_transaction(XactEvent event, void *unused)
 {
 	(void) unused;
 	while (event == XACT_EVENT_PRE_COMMIT && IsLogicalWorker() && is_disk_full() &&
@@ -211,7 +212,7 @@ init_disk_full(void)
 		return;
 	next_run = ExecutorRun_hook ? ExecutorRun_hook : standard_ExecutorRun;
 	ExecutorRun_hook = on_run;
-	next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
-	ProcessUtility_hook = on_utility;
-	RegisterXactCallback(on_transaction, NULL);
+	disk_full_next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	ProcessUtility_hook = disk_full_on_utility;
+	RegisterXactCallback(disk_full_on_transaction, NULL);
 }

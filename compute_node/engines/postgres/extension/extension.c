@@ -66,9 +66,11 @@
 #include "miscadmin.h"
 #include "utils/guc.h"
 
+/* The macro repeats a declaration of the catalogs' headers. */
+#pragma GCC diagnostic push
+#pragma GCC diagnostic ignored "-Wredundant-decls"
 PG_MODULE_MAGIC;
-
-extern PGDLLEXPORT void _PG_init(void);
+#pragma GCC diagnostic pop
 
 static char *extensions;
 

@@ -27,6 +27,7 @@
 
 #define UNPRIVILEGED_ROLE ROLE_PG_USE_RESERVED_CONNECTIONS /* it owns and may read nothing */
 #define CUSTOM_NAMES "boreal.custom_names"
+#define TRUSTED_PLUGINS "output_plugin_libraries" /* since PostgreSQL 16.15 */
 
 typedef struct SavedUser
 {

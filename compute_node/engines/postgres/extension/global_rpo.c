@@ -53,7 +53,7 @@ wait_for_rpo(void)
 
 /* These are the commits that wait for a synchronous standby (RecordTransactionCommit, xact.c). */
 static void
-on_transaction(XactEvent event, void *unused)
+global_rpo_on_transaction(XactEvent event, void *unused)
 {
 	(void) unused;
 	if (event == XACT_EVENT_PRE_PREPARE || (event == XACT_EVENT_PRE_COMMIT && XactLastRecEnd != 0 &&
@@ -68,5 +68,5 @@ init_global_rpo(void)
 		"rds.global_db_rpo", "Blocks commits while every secondary region lags by more seconds.",
 		"-1 turns this off.", &rpo_s, -1, -1, PG_INT32_MAX, PGC_SIGHUP, 0, NULL, NULL, NULL);
 	commits_wait = (bool (*)(void)) dlsym(RTLD_DEFAULT, "boreal_commits_wait");
-	RegisterXactCallback(on_transaction, NULL);
+	RegisterXactCallback(global_rpo_on_transaction, NULL);
 }

@@ -37,16 +37,16 @@ enum {
 	SMOOTHING = 8,			/* the number of groups over which the latency is averaged */
 };
 
-typedef enum { SENDING, IN_FLIGHT, FILLING } GroupState;
+typedef enum { SENDING, IN_FLIGHT, FILLING } CommitGroupState;
 
-static GroupState state = SENDING;
+static CommitGroupState group_state = SENDING;
 static int64 since_us, deadline_us; /* of the state */
 static XLogRecPtr group_end;
 static int concurrency;	 /* the most commits that waited while the last group was in flight */
 static int64 latency_us; /* from sending a group until it is durable */
 
-static ClientAuthentication_hook_type prev_auth_hook;
-static const PQcommMethods *plain;
+static ClientAuthentication_hook_type group_commit_prev_auth_hook;
+static const PQcommMethods *group_commit_next_methods;
 static PQcommMethods grouping;
 
 static int64
@@ -59,9 +59,9 @@ now_us(void)
 }
 
 static void
-enter(GroupState next, int64 limit_us)
+enter(CommitGroupState next, int64 limit_us)
 {
-	state = next;
+	group_state = next;
 	since_us = now_us();
 	deadline_us = since_us + limit_us;
 }
@@ -111,7 +111,7 @@ is_filled(void)
 static bool
 holds_wal(void)
 {
-	if (state == SENDING && MyWalSnd && MyWalSnd->sentPtr != group_end)
+	if (group_state == SENDING && MyWalSnd && MyWalSnd->sentPtr != group_end)
 	{
 		group_end = MyWalSnd->sentPtr;
 		concurrency = count_waiting_commits();
@@ -119,15 +119,15 @@ holds_wal(void)
 		if (concurrency >= MIN_COMMITS && MyWalSnd->state == WALSNDSTATE_STREAMING)
 			enter(IN_FLIGHT, MAX_IN_FLIGHT_US);
 	}
-	if (state == IN_FLIGHT && MyWalSnd->flush >= group_end)
+	if (group_state == IN_FLIGHT && MyWalSnd->flush >= group_end)
 	{
 		latency_us += (Min(now_us() - since_us, MAX_FILL_US) - latency_us) / SMOOTHING;
 		enter(FILLING, Min(MAX_FILL_LATENCIES * latency_us, MAX_FILL_US));
 	}
-	if (state != SENDING &&
-		(now_us() >= deadline_us || has_full_message() || (state == FILLING && is_filled())))
+	if (group_state != SENDING &&
+		(now_us() >= deadline_us || has_full_message() || (group_state == FILLING && is_filled())))
 		enter(SENDING, 0);
-	return state != SENDING;
+	return group_state != SENDING;
 }
 
 /* Waits for a reply of the agent or a signal, but not for the latch, which each commit sets. */
@@ -145,22 +145,23 @@ wait_for_reply(int64 timeout_us)
 static bool
 is_send_pending(void)
 {
-	return plain->is_send_pending() || holds_wal();
+	return group_commit_next_methods->is_send_pending() || holds_wal();
 }
 
 static int
 flush_if_writable(void)
 {
-	const int result = plain->flush_if_writable();
+	const int result = group_commit_next_methods->flush_if_writable();
 	int64 left_us;
 
-	if (result != 0 || plain->is_send_pending() || !holds_wal())
+	if (result != 0 || group_commit_next_methods->is_send_pending() || !holds_wal())
 		return result;
 	left_us = deadline_us - now_us();
-	wait_for_reply(state == FILLING ? Min(left_us, latency_us / CHECKS_PER_LATENCY) : left_us);
+	wait_for_reply(group_state == FILLING ? Min(left_us, latency_us / CHECKS_PER_LATENCY)
+										  : left_us);
 	/* WalSndLoop has reset the latch for WAL that it did not read, and must not sleep on that. */
 	SetLatch(MyLatch);
-	if (state == IN_FLIGHT)
+	if (group_state == IN_FLIGHT)
 	{
 		const int waiting = count_waiting_commits(); /* before the reply releases them */
 
@@ -170,15 +171,15 @@ flush_if_writable(void)
 }
 
 static void
-on_authenticated(Port *port, int status)
+group_commit_on_authenticated(Port *port, int status)
 {
-	if (prev_auth_hook)
-		prev_auth_hook(port, status);
+	if (group_commit_prev_auth_hook)
+		group_commit_prev_auth_hook(port, status);
 	/* Only the agent may open a physical replication connection (replication.c). */
 	if (!am_walsender || am_db_walsender || status != STATUS_OK)
 		return;
-	plain = PqCommMethods;
-	grouping = *plain;
+	group_commit_next_methods = PqCommMethods;
+	grouping = *group_commit_next_methods;
 	grouping.is_send_pending = is_send_pending;
 	grouping.flush_if_writable = flush_if_writable;
 	PqCommMethods = &grouping;
@@ -187,6 +188,6 @@ on_authenticated(Port *port, int status)
 void
 init_group_commit(void)
 {
-	prev_auth_hook = ClientAuthentication_hook;
-	ClientAuthentication_hook = on_authenticated;
+	group_commit_prev_auth_hook = ClientAuthentication_hook;
+	ClientAuthentication_hook = group_commit_on_authenticated;
 }

@@ -39,15 +39,15 @@
 #include "utils/syscache.h"
 
 enum {
-	MESSAGE_BYTES = 65535, /* PG_MAX_AUTH_TOKEN_LENGTH (auth.c) */
-	TOKEN_BYTES = 4096,	   /* boreal/security/iam_token.py */
+	PASSWORD_MESSAGE_BYTES = 65535, /* PG_MAX_AUTH_TOKEN_LENGTH (auth.c) */
+	TOKEN_BYTES = 4096,				/* boreal/security/iam_token.py */
 	ANSWER_BYTES = 512,
 	AGENT_TIMEOUT_S = 5
 };
 
 static const char yes[] = "yes";
 
-static ClientAuthentication_hook_type prev_auth_hook;
+static ClientAuthentication_hook_type iam_auth_prev_auth_hook;
 
 /* --- membership ------------------------------------------------------------------------------ */
 
@@ -120,7 +120,7 @@ note_identity(const Port *port, UserAuth method)
 }
 
 static _Noreturn void
-refuse(const Port *port, const char *why)
+refuse_token(const Port *port, const char *why)
 {
 	ereport(FATAL, (errcode(ERRCODE_INVALID_AUTHORIZATION_SPECIFICATION),
 					errmsg("PAM authentication failed for user \"%s\"", port->user_name),
@@ -161,7 +161,7 @@ receive_token(Port *port)
 					(errcode(ERRCODE_PROTOCOL_VIOLATION), errmsg("expected password response")));
 	}
 	initStringInfo(&message);
-	if (pq_getmessage(&message, MESSAGE_BYTES) != 0)
+	if (pq_getmessage(&message, PASSWORD_MESSAGE_BYTES) != 0)
 		proc_exit(0); /* pq_getmessage has logged the cause */
 	if (strlen(message.data) + 1 != (size_t) message.len)
 		ereport(FATAL,
@@ -224,7 +224,7 @@ verify_token(const Port *port, const char *token)
 	int agent;
 
 	if (token_size > TOKEN_BYTES + 1 || role_size > NAMEDATALEN)
-		refuse(port, "it is too long");
+		refuse_token(port, "it is too long");
 	memcpy(request, port->user_name, role_size);
 	memcpy(request + role_size, token, token_size);
 	agent = connect_to_agent();
@@ -232,10 +232,10 @@ verify_token(const Port *port, const char *token)
 		send(agent, request, role_size + token_size, MSG_NOSIGNAL) !=
 			(ssize_t) (role_size + token_size) ||
 		!read_answer(agent, answer))
-		refuse(port, "Boreal's agent does not answer");
+		refuse_token(port, "Boreal's agent does not answer");
 	close(agent);
 	if (strcmp(answer, yes) != 0)
-		refuse(port, answer);
+		refuse_token(port, answer);
 }
 
 static void
@@ -254,7 +254,7 @@ check_token(Port *port)
 /* --- the hook -------------------------------------------------------------------------------- */
 
 static void
-on_authenticated(Port *port, int status)
+iam_auth_on_authenticated(Port *port, int status)
 {
 	if (status == STATUS_OK)
 	{
@@ -265,7 +265,7 @@ on_authenticated(Port *port, int status)
 			Oid role = get_role_oid(port->user_name, true);
 
 			if (!OidIsValid(role) || superuser_arg(role))
-				refuse(port, "superusers do not log in by one");
+				refuse_token(port, "superusers do not log in by one");
 			if (inherits_or_can_set(role, iam_users))
 				check_token(port);
 			else
@@ -273,13 +273,13 @@ on_authenticated(Port *port, int status)
 		}
 		reset_membership_cache(iam_users);
 	}
-	if (prev_auth_hook)
-		prev_auth_hook(port, status);
+	if (iam_auth_prev_auth_hook)
+		iam_auth_prev_auth_hook(port, status);
 }
 
 void
 init_iam_auth(void)
 {
-	prev_auth_hook = ClientAuthentication_hook;
-	ClientAuthentication_hook = on_authenticated;
+	iam_auth_prev_auth_hook = ClientAuthentication_hook;
+	ClientAuthentication_hook = iam_auth_on_authenticated;
 }

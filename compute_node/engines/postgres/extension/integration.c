@@ -24,9 +24,8 @@
 
 #define INTEGRATION "boreal_integration"
 #define PLUGIN "boreal/zero_etl"
-#define TRUSTED_PLUGINS "output_plugin_libraries" /* since PostgreSQL 16.15 */
 
-static ClientAuthentication_hook_type prev_auth_hook;
+static ClientAuthentication_hook_type integration_prev_auth_hook;
 static bool is_integration; /* this session; the plugin asks outside a transaction */
 
 /* A user can create a role of that name, but not with BYPASSRLS (bypass_rls.c). */
@@ -72,7 +71,7 @@ end_sessions(Oid database, LOCKMODE mode)
 }
 
 static const char *
-find_option(const List *options, const char *name)
+integration_find_option(const List *options, const char *name)
 {
 	ListCell *cell;
 
@@ -99,7 +98,7 @@ make_way_for_database_command(const Node *statement)
 	Oid database;
 
 	if (copies)
-		name = find_option(((const CreatedbStmt *) statement)->options, "template");
+		name = integration_find_option(((const CreatedbStmt *) statement)->options, "template");
 	else if (IsA(statement, DropdbStmt))
 		name = ((const DropdbStmt *) statement)->dbname;
 	else if (IsA(statement, RenameStmt) &&
@@ -113,10 +112,10 @@ make_way_for_database_command(const Node *statement)
 }
 
 static void
-on_authenticated(Port *port, int status)
+integration_on_authenticated(Port *port, int status)
 {
-	if (prev_auth_hook)
-		prev_auth_hook(port, status);
+	if (integration_prev_auth_hook)
+		integration_prev_auth_hook(port, status);
 	is_integration = status == STATUS_OK && strcmp(port->user_name, INTEGRATION) == 0 &&
 					 OidIsValid(integration_role());
 	if (is_integration && GetConfigOption(TRUSTED_PLUGINS, true, false))
@@ -126,6 +125,6 @@ on_authenticated(Port *port, int status)
 void
 init_integration(void)
 {
-	prev_auth_hook = ClientAuthentication_hook;
-	ClientAuthentication_hook = on_authenticated;
+	integration_prev_auth_hook = ClientAuthentication_hook;
+	ClientAuthentication_hook = integration_on_authenticated;
 }

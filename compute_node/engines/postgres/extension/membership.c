@@ -28,7 +28,7 @@
 
 enum { MEMBERS_LOCK = 1 }; /* a sub-object of the role that PostgreSQL itself never locks */
 
-static planner_hook_type next_planner;
+static planner_hook_type membership_next_planner;
 
 /* `roles` and all their members. `grants` counts the rows of pg_auth_members that lead to them. */
 static List *
@@ -164,15 +164,15 @@ hide_attribute(Node *node, void *unused)
 }
 
 static PlannedStmt *
-on_plan(Query *query, const char *text, int options, ParamListInfo parameters)
+membership_on_plan(Query *query, const char *text, int options, ParamListInfo parameters)
 {
 	hide_attribute((Node *) query, NULL);
-	return next_planner(query, text, options, parameters);
+	return membership_next_planner(query, text, options, parameters);
 }
 
 void
 init_membership(void)
 {
-	next_planner = planner_hook ? planner_hook : standard_planner;
-	planner_hook = on_plan;
+	membership_next_planner = planner_hook ? planner_hook : standard_planner;
+	planner_hook = membership_on_plan;
 }

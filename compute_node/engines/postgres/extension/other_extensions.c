@@ -25,9 +25,9 @@
 
 #define ENABLE_HINTS "pg_hint_plan.enable_hint"
 
-static ProcessUtility_hook_type next_utility;
-static post_parse_analyze_hook_type next_analyzed;
-static planner_hook_type next_planner;
+static ProcessUtility_hook_type other_extensions_next_utility;
+static post_parse_analyze_hook_type other_extensions_next_analyzed;
+static planner_hook_type other_extensions_next_planner;
 
 /* PostgreSQL's own hints tell the user to install files, or to be a superuser. */
 static void
@@ -36,8 +36,9 @@ name_remedy(void *may_create)
 	if (creating_extension)
 		return;
 	if (geterrcode() == ERRCODE_FEATURE_NOT_SUPPORTED)
-		errhint("Use a build that has it: --engine-version MAJOR.MINOR+postgis, the image with "
-				"extensions, or your own by `boreal engines add`. See docs/extensions.md.");
+		errhint("For PostGIS, choose --engine-version MAJOR.MINOR+postgis; for others, add your "
+				"own build by `boreal engines add`. If docs/extensions.md lists this one for "
+				"every build, its source could not be downloaded: install Boreal again.");
 	else if (geterrcode() == ERRCODE_INSUFFICIENT_PRIVILEGE && *(bool *) may_create)
 		errhint("The fleet's operator can allow it: boreal engines add BUILD --allow-extension "
 				"NAME. See docs/extensions.md.");
@@ -76,9 +77,10 @@ grant_instead_of_ownership(const AlterTableStmt *alter)
 }
 
 static void
-on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext source,
-		   ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
-		   QueryCompletion *completion)
+other_extensions_on_utility(PlannedStmt *planned, const char *text, bool is_read_only,
+							ProcessUtilityContext source, ParamListInfo parameters,
+							QueryEnvironment *environment, DestReceiver *receiver,
+							QueryCompletion *completion)
 {
 	const Node *statement = planned->utilityStmt;
 	bool may_create = false;
@@ -93,8 +95,8 @@ on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
 					 ACLCHECK_OK;
 		error_context_stack = &remedy;
 	}
-	next_utility(planned, text, is_read_only, source, parameters, environment, receiver,
-				 completion);
+	other_extensions_next_utility(planned, text, is_read_only, source, parameters, environment,
+								  receiver, completion);
 	error_context_stack = remedy.previous;
 }
 
@@ -116,21 +118,21 @@ suspend_hints(void)
 }
 
 static void
-on_analyzed(ParseState *state, Query *query, JumbleState *jumble)
+other_extensions_on_analyzed(ParseState *state, Query *query, JumbleState *jumble)
 {
 	const int level = suspend_hints();
 
-	if (next_analyzed)
-		next_analyzed(state, query, jumble);
+	if (other_extensions_next_analyzed)
+		other_extensions_next_analyzed(state, query, jumble);
 	if (level)
 		AtEOXact_GUC(true, level);
 }
 
 static PlannedStmt *
-on_plan(Query *query, const char *text, int options, ParamListInfo parameters)
+other_extensions_on_plan(Query *query, const char *text, int options, ParamListInfo parameters)
 {
 	const int level = suspend_hints();
-	PlannedStmt *planned = next_planner(query, text, options, parameters);
+	PlannedStmt *planned = other_extensions_next_planner(query, text, options, parameters);
 
 	if (level)
 		AtEOXact_GUC(true, level);
@@ -139,7 +141,7 @@ on_plan(Query *query, const char *text, int options, ParamListInfo parameters)
 
 /* A process's first commit ends InitPostgres, which has applied settings and loaded libraries. */
 static void
-on_transaction(XactEvent event, void *unused)
+other_extensions_on_transaction(XactEvent event, void *unused)
 {
 	static bool is_done;
 
@@ -154,17 +156,23 @@ on_transaction(XactEvent event, void *unused)
 	/* These hooks must precede pg_hint_plan's. */
 	if (GetConfigOption(ENABLE_HINTS, true, false))
 	{
-		next_analyzed = post_parse_analyze_hook;
-		post_parse_analyze_hook = on_analyzed;
-		next_planner = planner_hook ? planner_hook : standard_planner;
-		planner_hook = on_plan;
+		other_extensions_next_analyzed = post_parse_analyze_hook;
+		post_parse_analyze_hook = other_extensions_on_analyzed;
+		other_extensions_next_planner = planner_hook ? planner_hook : standard_planner;
+		planner_hook = other_extensions_on_plan;
 	}
 }
 
 void
 init_other_extensions(void)
 {
-	next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
-	ProcessUtility_hook = on_utility;
-	RegisterXactCallback(on_transaction, NULL);
+	const char *plugins = GetConfigOption(TRUSTED_PLUGINS, true, false);
+
+	if (plugins)
+		SetConfigOption(TRUSTED_PLUGINS, psprintf("%s, wal2json", plugins), PGC_POSTMASTER,
+						PGC_S_DYNAMIC_DEFAULT);
+	other_extensions_next_utility =
+		ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	ProcessUtility_hook = other_extensions_on_utility;
+	RegisterXactCallback(other_extensions_on_transaction, NULL);
 }

@@ -70,8 +70,6 @@ static struct
 	bool has_records;
 } state;
 
-extern PGDLLEXPORT void _PG_output_plugin_init(OutputPluginCallbacks *callbacks);
-
 static RelationState *
 state_of(Oid oid)
 {

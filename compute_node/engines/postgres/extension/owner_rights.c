@@ -67,10 +67,10 @@ static Oid pending_role;
 
 static needs_fmgr_hook_type next_needs_hook;
 static fmgr_hook_type next_call_hook;
-static object_access_hook_type next_access;
-static planner_hook_type next_planner;
-static get_relation_info_hook_type next_relation_info;
-static ExecutorCheckPerms_hook_type next_check_permissions;
+static object_access_hook_type owner_rights_next_access;
+static planner_hook_type owner_rights_next_planner;
+static get_relation_info_hook_type owner_rights_next_relation_info;
+static ExecutorCheckPerms_hook_type owner_rights_next_check_permissions;
 
 /*
  * The current user is not enough to go by. A function's SET clause can choose a lesser role or
@@ -262,7 +262,7 @@ return_null(FunctionCallInfo call)
 }
 
 static void
-on_call(FmgrHookEventType event, FmgrInfo *function, Datum *private)
+owner_rights_on_call(FmgrHookEventType event, FmgrInfo *function, Datum *private)
 {
 	static const PGFunction replacements[] = {[CALL_AS_ROLE] = call_as_role,
 											  [CALL_SKIPPED] = skip_call,
@@ -282,7 +282,7 @@ on_call(FmgrHookEventType event, FmgrInfo *function, Datum *private)
 
 /* This precedes the call. In the call's hook, a SECURITY DEFINER function has changed the user. */
 static void
-on_access(ObjectAccessType access, Oid catalog, Oid object, int column, void *argument)
+owner_rights_on_access(ObjectAccessType access, Oid catalog, Oid object, int column, void *argument)
 {
 	if (access == OAT_FUNCTION_EXECUTE)
 		prepared_function = object;
@@ -293,8 +293,8 @@ on_access(ObjectAccessType access, Oid catalog, Oid object, int column, void *ar
 		if (tuple && is_users_code((Form_pg_proc) GETSTRUCT(tuple)))
 			refuse_call(object, ((Form_pg_proc) GETSTRUCT(tuple))->proowner);
 	}
-	if (next_access)
-		next_access(access, catalog, object, column, argument);
+	if (owner_rights_next_access)
+		owner_rights_next_access(access, catalog, object, column, argument);
 }
 
 /* --- relations ------------------------------------------------------------------------------- */
@@ -389,30 +389,31 @@ plan_as(Oid role, planner_hook_type planner, Query *query, const char *text, int
  * privileges for those. With several owners, each call is lowered by itself.
  */
 static PlannedStmt *
-on_plan(Query *query, const char *text, int options, ParamListInfo parameters)
+owner_rights_on_plan(Query *query, const char *text, int options, ParamListInfo parameters)
 {
 	List *owners = NIL;
 
 	if (has_boreals_rights())
 		check_query((Node *) query, &owners);
 	if (list_length(owners) == 1 && may_become(linitial_oid(owners)))
-		return plan_as(linitial_oid(owners), next_planner, query, text, options, parameters);
-	return next_planner(query, text, options, parameters);
+		return plan_as(linitial_oid(owners), owner_rights_next_planner, query, text, options,
+					   parameters);
+	return owner_rights_next_planner(query, text, options, parameters);
 }
 
 /* A foreign table may have just become a partition, and its wrapper may connect for an estimate. */
 static void
-on_relation_info(PlannerInfo *root, Oid relation, bool is_parent, RelOptInfo *info)
+owner_rights_on_relation_info(PlannerInfo *root, Oid relation, bool is_parent, RelOptInfo *info)
 {
 	if (has_boreals_rights())
 		check_relation(relation, false);
-	if (next_relation_info)
-		next_relation_info(root, relation, is_parent, info);
+	if (owner_rights_next_relation_info)
+		owner_rights_next_relation_info(root, relation, is_parent, info);
 }
 
 /* A cached plan may have been made for another user. COPY is checked here too. */
 static bool
-on_check_permissions(List *entries, List *permissions, bool reports)
+owner_rights_on_check_permissions(List *entries, List *permissions, bool reports)
 {
 	ListCell *cell;
 
@@ -428,7 +429,8 @@ on_check_permissions(List *entries, List *permissions, bool reports)
 				check_relation(needed->relid, true);
 		}
 	}
-	return !next_check_permissions || next_check_permissions(entries, permissions, reports);
+	return !owner_rights_next_check_permissions ||
+		   owner_rights_next_check_permissions(entries, permissions, reports);
 }
 
 void
@@ -440,13 +442,13 @@ init_owner_rights(void)
 	next_needs_hook = needs_fmgr_hook;
 	needs_fmgr_hook = needs_call_hook;
 	next_call_hook = fmgr_hook;
-	fmgr_hook = on_call;
-	next_access = object_access_hook;
-	object_access_hook = on_access;
-	next_planner = planner_hook ? planner_hook : standard_planner;
-	planner_hook = on_plan;
-	next_relation_info = get_relation_info_hook;
-	get_relation_info_hook = on_relation_info;
-	next_check_permissions = ExecutorCheckPerms_hook;
-	ExecutorCheckPerms_hook = on_check_permissions;
+	fmgr_hook = owner_rights_on_call;
+	owner_rights_next_access = object_access_hook;
+	object_access_hook = owner_rights_on_access;
+	owner_rights_next_planner = planner_hook ? planner_hook : standard_planner;
+	planner_hook = owner_rights_on_plan;
+	owner_rights_next_relation_info = get_relation_info_hook;
+	get_relation_info_hook = owner_rights_on_relation_info;
+	owner_rights_next_check_permissions = ExecutorCheckPerms_hook;
+	ExecutorCheckPerms_hook = owner_rights_on_check_permissions;
 }

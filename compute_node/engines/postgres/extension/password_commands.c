@@ -14,7 +14,7 @@
 
 static bool is_restricted;
 
-static ProcessUtility_hook_type next_utility;
+static ProcessUtility_hook_type password_commands_next_utility;
 
 static bool
 has_password_option(const List *options)
@@ -56,16 +56,17 @@ changes_password(const Node *statement)
 }
 
 static void
-on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext source,
-		   ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
-		   QueryCompletion *completion)
+password_commands_on_utility(PlannedStmt *planned, const char *text, bool is_read_only,
+							 ProcessUtilityContext source, ParamListInfo parameters,
+							 QueryEnvironment *environment, DestReceiver *receiver,
+							 QueryCompletion *completion)
 {
 	if (is_restricted && changes_password(planned->utilityStmt) &&
 		!has_privs_of_role(GetUserId(), ROLE_RDS_PASSWORD))
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("must be a member of rds_password to alter passwords")));
-	next_utility(planned, text, is_read_only, source, parameters, environment, receiver,
-				 completion);
+	password_commands_next_utility(planned, text, is_read_only, source, parameters, environment,
+								   receiver, completion);
 }
 
 void
@@ -74,6 +75,7 @@ init_password_commands(void)
 	DefineCustomBoolVariable("rds.restrict_password_commands",
 							 "Restricts password-related commands to members of rds_password.",
 							 NULL, &is_restricted, false, PGC_POSTMASTER, 0, NULL, NULL, NULL);
-	next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
-	ProcessUtility_hook = on_utility;
+	password_commands_next_utility =
+		ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	ProcessUtility_hook = password_commands_on_utility;
 }

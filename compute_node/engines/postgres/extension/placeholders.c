@@ -19,7 +19,7 @@
 
 StaticAssertDecl(MAX_PLACEHOLDERS > XLR_MAX_BLOCK_ID, "each block of a record may need one");
 
-enum { POLL_MS = 1 };
+enum { READ_POLL_MS = 1 };
 
 static XLogReaderState *replaying; /* NULL unless its blocks may get placeholders */
 static uint64 skipped_ids;
@@ -150,7 +150,8 @@ await_placeholder(const char *page)
 	int pins;
 
 	while ((pins = placeholder_pins(&buffer_of(page)->tag)) > 1)
-		(void) WaitLatch(NULL, WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS, WAIT_EVENT_BUFFER_IO);
+		(void) WaitLatch(NULL, WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, READ_POLL_MS,
+						 WAIT_EVENT_BUFFER_IO);
 	return pins ? end : InvalidXLogRecPtr;
 }
 

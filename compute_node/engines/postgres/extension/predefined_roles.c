@@ -26,7 +26,7 @@ static const struct
 
 static bool imports_roles;
 
-static ProcessUtility_hook_type next_utility;
+static ProcessUtility_hook_type predefined_roles_next_utility;
 
 /* Whether it is the usual name of a replaceable role, and that role has it now. */
 static bool
@@ -117,9 +117,10 @@ keep_predefined_roles(DropRoleStmt *drop)
 }
 
 static void
-on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext source,
-		   ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
-		   QueryCompletion *completion)
+predefined_roles_on_utility(PlannedStmt *planned, const char *text, bool is_read_only,
+							ProcessUtilityContext source, ParamListInfo parameters,
+							QueryEnvironment *environment, DestReceiver *receiver,
+							QueryCompletion *completion)
 {
 	const RenameStmt *rename = (const RenameStmt *) planned->utilityStmt;
 	const bool renames = IsA(rename, RenameStmt) && rename->renameType == OBJECT_ROLE;
@@ -137,8 +138,8 @@ on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
 		planned = copyObject(planned);
 		keep_predefined_roles((DropRoleStmt *) planned->utilityStmt);
 	}
-	next_utility(planned, text, is_read_only, source, parameters, environment, receiver,
-				 completion);
+	predefined_roles_next_utility(planned, text, is_read_only, source, parameters, environment,
+								  receiver, completion);
 	if (renames || drops)
 		restore_names();
 }
@@ -149,6 +150,7 @@ init_predefined_roles(void)
 	DefineCustomBoolVariable("boreal.imports_roles", "Lets new roles take predefined roles' names.",
 							 NULL, &imports_roles, false, PGC_USERSET, GUC_NO_SHOW_ALL, NULL, NULL,
 							 NULL);
-	next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
-	ProcessUtility_hook = on_utility;
+	predefined_roles_next_utility =
+		ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	ProcessUtility_hook = predefined_roles_on_utility;
 }

@@ -16,7 +16,7 @@ static bool force_ssl;
 static bool logical_replication;
 static int eviction_limit_mib;
 
-static ClientAuthentication_hook_type prev_auth_hook;
+static ClientAuthentication_hook_type rds_settings_prev_auth_hook;
 
 bool
 uses_tls(const Port *port)
@@ -28,7 +28,7 @@ uses_tls(const Port *port)
 
 /* The error does not reveal whether the password was right. Only the agent uses "peer". */
 static void
-on_authenticated(Port *port, int status)
+rds_settings_on_authenticated(Port *port, int status)
 {
 	if (force_ssl && status != STATUS_EOF && port->hba->auth_method != uaPeer && !uses_tls(port))
 		ereport(FATAL,
@@ -39,8 +39,8 @@ on_authenticated(Port *port, int status)
 				 errdetail("rds.force_ssl is on."),
 				 errhint("Connect with TLS, as by sslmode=require, or set the parameter "
 						 "rds.force_ssl to 0. See docs/connecting.md.")));
-	if (prev_auth_hook)
-		prev_auth_hook(port, status);
+	if (rds_settings_prev_auth_hook)
+		rds_settings_prev_auth_hook(port, status);
 }
 
 void
@@ -56,6 +56,6 @@ init_rds_settings(void)
 							"0 is 1 GiB, or a tenth of the database if that is more.",
 							&eviction_limit_mib, 0, 0, 1024 * 1024, PGC_SIGHUP, 0, NULL, NULL,
 							NULL);
-	prev_auth_hook = ClientAuthentication_hook;
-	ClientAuthentication_hook = on_authenticated;
+	rds_settings_prev_auth_hook = ClientAuthentication_hook;
+	ClientAuthentication_hook = rds_settings_on_authenticated;
 }

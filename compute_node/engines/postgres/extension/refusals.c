@@ -16,7 +16,7 @@
 #include "utils/guc.h"
 
 static pg_atomic_uint64 *client_refusals; /* shared; it lasts as long as the postmaster */
-static const PQcommMethods *plain;
+static const PQcommMethods *refusals_next_methods;
 
 /* Whether an ErrorResponse has that field. Each is a code and a string, and a zero ends them. */
 static bool
@@ -53,7 +53,7 @@ put_with_decoding_hint(const char *body, size_t length)
 	memcpy(hinted, body, length);
 	hinted[length - 1] = PG_DIAG_MESSAGE_HINT; /* in place of the zero that ends the fields */
 	memcpy(hinted + length, hint, sizeof hint);
-	return plain->putmessage('E', hinted, hinted_length);
+	return refusals_next_methods->putmessage('E', hinted, hinted_length);
 }
 
 /* The agent is a superuser. The variable tells that without a look at the catalog. */
@@ -65,13 +65,14 @@ put_error(char type, const char *body, size_t length)
 	if (wal_level < WAL_LEVEL_LOGICAL &&
 		has_field(body, PG_DIAG_SOURCE_FUNCTION, "CheckLogicalDecodingRequirements"))
 		return put_with_decoding_hint(body, length);
-	return plain->putmessage(type, body, length);
+	return refusals_next_methods->putmessage(type, body, length);
 }
 
 static int
-put_message(char type, const char *body, size_t length)
+refusals_put_message(char type, const char *body, size_t length)
 {
-	return type == 'E' ? put_error(type, body, length) : plain->putmessage(type, body, length);
+	return type == 'E' ? put_error(type, body, length)
+					   : refusals_next_methods->putmessage(type, body, length);
 }
 
 static const char *
@@ -94,8 +95,8 @@ init_refusals(void)
 	DefineCustomStringVariable("boreal.client_refusals", "Counts the clients' refused writes.",
 							   NULL, &unused, "", PGC_INTERNAL, GUC_NO_SHOW_ALL, NULL, NULL,
 							   show_client_refusals);
-	plain = PqCommMethods;
-	counting = *plain;
-	counting.putmessage = put_message;
+	refusals_next_methods = PqCommMethods;
+	counting = *refusals_next_methods;
+	counting.putmessage = refusals_put_message;
 	PqCommMethods = &counting;
 }

@@ -25,7 +25,7 @@ announce_remote_apply(void)
 
 /* The wait for the readers lies between these events (CommitTransaction, xact.c). */
 static void
-on_transaction(XactEvent event, void *unused)
+remote_apply_on_transaction(XactEvent event, void *unused)
 {
 	(void) unused;
 	if (event == XACT_EVENT_PRE_COMMIT && TransactionIdIsValid(GetTopTransactionIdIfAny()))
@@ -41,5 +41,5 @@ void
 init_remote_apply(void)
 {
 	count = (void (*)(int)) dlsym(RTLD_DEFAULT, "boreal_count_remote_apply");
-	RegisterXactCallback(on_transaction, NULL);
+	RegisterXactCallback(remote_apply_on_transaction, NULL);
 }

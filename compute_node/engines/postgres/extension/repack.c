@@ -186,7 +186,7 @@ wrap(FmgrInfo *function, const char *name, PGFunction checked, PGFunction *unche
 
 /* PostgreSQL calls this for every function with a SET clause, which the script gives to both. */
 static void
-on_call(FmgrHookEventType event, FmgrInfo *function, Datum *private)
+repack_on_call(FmgrHookEventType event, FmgrInfo *function, Datum *private)
 {
 	if (event == FHET_START && function->fn_strict && function->fn_nargs == 1)
 	{
@@ -201,5 +201,5 @@ void
 init_repack(void)
 {
 	next_hook = fmgr_hook;
-	fmgr_hook = on_call;
+	fmgr_hook = repack_on_call;
 }

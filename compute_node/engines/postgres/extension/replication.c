@@ -22,8 +22,8 @@
 
 enum { RESERVED_SENDERS = 2 }; /* one ships WAL to storage, one replaces it */
 
-static ClientAuthentication_hook_type prev_auth_hook;
-static const PQcommMethods *plain;
+static ClientAuthentication_hook_type replication_prev_auth_hook;
+static const PQcommMethods *replication_next_methods;
 static PQcommMethods guarded;
 
 static void
@@ -45,10 +45,10 @@ check_response(char kind)
 }
 
 static int
-put_message(char kind, const char *content, size_t size)
+replication_put_message(char kind, const char *content, size_t size)
 {
 	check_response(kind);
-	return plain->putmessage(kind, content, size);
+	return replication_next_methods->putmessage(kind, content, size);
 }
 
 static int
@@ -62,25 +62,25 @@ senders_in_use(void)
 }
 
 static void
-on_authenticated(Port *port, int status)
+replication_on_authenticated(Port *port, int status)
 {
-	if (prev_auth_hook)
-		prev_auth_hook(port, status);
+	if (replication_prev_auth_hook)
+		replication_prev_auth_hook(port, status);
 	if (!am_db_walsender || status != STATUS_OK)
 		return;
 	if (senders_in_use() >= max_wal_senders - RESERVED_SENDERS)
 		ereport(FATAL, (errcode(ERRCODE_TOO_MANY_CONNECTIONS),
 						errmsg("remaining replication connections are reserved"),
 						errhint("End one, or raise max_wal_senders.")));
-	plain = PqCommMethods;
-	guarded = *plain;
-	guarded.putmessage = put_message;
+	replication_next_methods = PqCommMethods;
+	guarded = *replication_next_methods;
+	guarded.putmessage = replication_put_message;
 	PqCommMethods = &guarded;
 }
 
 void
 init_replication(void)
 {
-	prev_auth_hook = ClientAuthentication_hook;
-	ClientAuthentication_hook = on_authenticated;
+	replication_prev_auth_hook = ClientAuthentication_hook;
+	ClientAuthentication_hook = replication_on_authenticated;
 }

@@ -21,7 +21,7 @@
 #include "utils/catcache.h"
 #include "utils/syscache.h"
 
-static ProcessUtility_hook_type next_utility;
+static ProcessUtility_hook_type role_grants_next_utility;
 
 static bool
 is_boreals(Oid role)
@@ -92,7 +92,7 @@ superuser_revokes(Oid role, Oid member, Oid admin)
 }
 
 static bool
-needs_superuser(Oid role, const GrantRoleStmt *grant)
+role_grants_needs_superuser(Oid role, const GrantRoleStmt *grant)
 {
 	Oid admin;
 	ListCell *cell;
@@ -126,7 +126,7 @@ take_role(GrantRoleStmt *grant, char *name)
 	const Oid role = get_role_oid(name, true);
 	AccessPriv *granted;
 
-	if (!needs_superuser(role, grant))
+	if (!role_grants_needs_superuser(role, grant))
 		return false;
 	/* The grant looks the name up again, so until then no other role may get it. */
 	LockSharedObject(AuthIdRelationId, role, 0, AccessShareLock);
@@ -184,7 +184,7 @@ take_from_grant(GrantRoleStmt *taken, GrantRoleStmt *grant)
 }
 
 static DefElem *
-find_option(const List *options, const char *name)
+role_grants_find_option(const List *options, const char *name)
 {
 	ListCell *cell;
 
@@ -198,7 +198,7 @@ find_option(const List *options, const char *name)
 static void
 take_from_creation(GrantRoleStmt *taken, CreateRoleStmt *create)
 {
-	DefElem *option = find_option(create->options, "addroleto");
+	DefElem *option = role_grants_find_option(create->options, "addroleto");
 	List *groups = option ? (List *) option->arg : NIL;
 	ListCell *cell;
 
@@ -220,7 +220,7 @@ take_from_creation(GrantRoleStmt *taken, CreateRoleStmt *create)
 static void
 take_from_alteration(GrantRoleStmt *taken, AlterRoleStmt *alter)
 {
-	DefElem *option = find_option(alter->options, "rolemembers");
+	DefElem *option = role_grants_find_option(alter->options, "rolemembers");
 
 	if (!option)
 		return;
@@ -246,9 +246,10 @@ take_grants(Node *statement)
 }
 
 static void
-on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext source,
-		   ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
-		   QueryCompletion *completion)
+role_grants_on_utility(PlannedStmt *planned, const char *text, bool is_read_only,
+					   ProcessUtilityContext source, ParamListInfo parameters,
+					   QueryEnvironment *environment, DestReceiver *receiver,
+					   QueryCompletion *completion)
 {
 	const NodeTag kind = nodeTag(planned->utilityStmt);
 	GrantRoleStmt *taken = NULL;
@@ -259,8 +260,8 @@ on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
 		planned = copyObject(planned);
 		taken = take_grants(planned->utilityStmt);
 	}
-	next_utility(planned, text, is_read_only, source, parameters, environment, receiver,
-				 completion);
+	role_grants_next_utility(planned, text, is_read_only, source, parameters, environment, receiver,
+							 completion);
 	if (taken && taken->granted_roles)
 	{
 		const SavedUser saved = become_superuser();
@@ -274,6 +275,6 @@ on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
 void
 init_role_grants(void)
 {
-	next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
-	ProcessUtility_hook = on_utility;
+	role_grants_next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	ProcessUtility_hook = role_grants_on_utility;
 }

@@ -34,10 +34,10 @@ static bool is_proxied;
 static const char *pin_reason;
 static bool may_have_used_sequence, may_have_new_name;
 
-static const PQcommMethods *plain;
-static ProcessUtility_hook_type next_utility;
-static ExecutorStart_hook_type next_start;
-static object_access_hook_type next_access;
+static const PQcommMethods *session_report_next_methods;
+static ProcessUtility_hook_type session_report_next_utility;
+static ExecutorStart_hook_type session_report_next_start;
+static object_access_hook_type session_report_next_access;
 static fmgr_hook_type next_call;
 
 void
@@ -47,7 +47,7 @@ report_to_proxy(const char *name, const char *value)
 
 	initStringInfo(&body);
 	appendStringInfo(&body, "%s%c%s%c", name, 0, value, 0);
-	plain->putmessage('S', body.data, body.len);
+	session_report_next_methods->putmessage('S', body.data, body.len);
 	pfree(body.data);
 }
 
@@ -163,12 +163,12 @@ report_state(void)
 }
 
 static int
-put_message(char type, const char *body, size_t length)
+session_report_put_message(char type, const char *body, size_t length)
 {
 	if (type == 'Z' && body[0] == 'I')
 		report_state();
 	track_parse_settings(type);
-	return plain->putmessage(type, body, length);
+	return session_report_next_methods->putmessage(type, body, length);
 }
 
 /* LOGIN_NAME is the application_name of the client's login, to which RESET must return. */
@@ -215,22 +215,23 @@ note_utility(Node *statement)
 }
 
 static void
-on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext source,
-		   ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
-		   QueryCompletion *completion)
+session_report_on_utility(PlannedStmt *planned, const char *text, bool is_read_only,
+						  ProcessUtilityContext source, ParamListInfo parameters,
+						  QueryEnvironment *environment, DestReceiver *receiver,
+						  QueryCompletion *completion)
 {
 	note_utility(planned->utilityStmt);
-	next_utility(planned, text, is_read_only, source, parameters, environment, receiver,
-				 completion);
+	session_report_next_utility(planned, text, is_read_only, source, parameters, environment,
+								receiver, completion);
 }
 
 /* An identity column takes its value without a function call. */
 static void
-on_start(QueryDesc *query, int flags)
+session_report_on_start(QueryDesc *query, int flags)
 {
 	if (query->operation != CMD_SELECT || query->plannedstmt->hasModifyingCTE)
 		may_have_used_sequence = true;
-	next_start(query, flags);
+	session_report_next_start(query, flags);
 }
 
 static bool
@@ -248,10 +249,11 @@ keeps_state(Oid function)
 }
 
 static void
-on_access(ObjectAccessType access, Oid catalog, Oid object, int column, void *argument)
+session_report_on_access(ObjectAccessType access, Oid catalog, Oid object, int column,
+						 void *argument)
 {
-	if (next_access)
-		next_access(access, catalog, object, column, argument);
+	if (session_report_next_access)
+		session_report_next_access(access, catalog, object, column, argument);
 	if (access != OAT_FUNCTION_EXECUTE)
 		return;
 	if (object == F_NEXTVAL || object == F_SETVAL_REGCLASS_INT8 ||
@@ -265,7 +267,7 @@ on_access(ObjectAccessType access, Oid catalog, Oid object, int column, void *ar
 
 /* PostgreSQL calls this for every function with a SET clause. */
 static void
-on_call(FmgrHookEventType event, FmgrInfo *function, Datum *state)
+session_report_on_call(FmgrHookEventType event, FmgrInfo *function, Datum *state)
 {
 	may_have_new_name = true;
 	if (next_call)
@@ -273,7 +275,7 @@ on_call(FmgrHookEventType event, FmgrInfo *function, Datum *state)
 }
 
 static void
-on_transaction(XactEvent event, void *unused)
+session_report_on_transaction(XactEvent event, void *unused)
 {
 	(void) unused;
 	if (event == XACT_EVENT_COMMIT && MyXactFlags & XACT_FLAGS_ACCESSEDTEMPNAMESPACE)
@@ -287,21 +289,22 @@ install_hooks(bool is_wanted, void *unused)
 	static PQcommMethods reporting;
 
 	(void) unused;
-	if (!is_wanted || !MyProcPort || plain)
+	if (!is_wanted || !MyProcPort || session_report_next_methods)
 		return;
-	plain = PqCommMethods;
-	reporting = *plain;
-	reporting.putmessage = put_message;
+	session_report_next_methods = PqCommMethods;
+	reporting = *session_report_next_methods;
+	reporting.putmessage = session_report_put_message;
 	PqCommMethods = &reporting;
-	next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
-	ProcessUtility_hook = on_utility;
-	next_start = ExecutorStart_hook ? ExecutorStart_hook : standard_ExecutorStart;
-	ExecutorStart_hook = on_start;
-	next_access = object_access_hook;
-	object_access_hook = on_access;
+	session_report_next_utility =
+		ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	ProcessUtility_hook = session_report_on_utility;
+	session_report_next_start = ExecutorStart_hook ? ExecutorStart_hook : standard_ExecutorStart;
+	ExecutorStart_hook = session_report_on_start;
+	session_report_next_access = object_access_hook;
+	object_access_hook = session_report_on_access;
 	next_call = fmgr_hook;
-	fmgr_hook = on_call;
-	RegisterXactCallback(on_transaction, NULL);
+	fmgr_hook = session_report_on_call;
+	RegisterXactCallback(session_report_on_transaction, NULL);
 	may_have_used_sequence = true; /* by this first report the proxy knows that it gets them */
 }
 

@@ -18,10 +18,10 @@
 
 #define HOLD_FILE "boreal/hold_subscriptions" /* in the data directory */
 
-enum { POLL_MS = 20 };
+enum { WORKER_POLL_MS = 20 };
 
 static void
-on_transaction(XactEvent event, void *unused)
+subscriptions_on_transaction(XactEvent event, void *unused)
 {
 	(void) unused;
 	if (event != XACT_EVENT_PRE_COMMIT || !MyBgworkerEntry ||
@@ -29,7 +29,7 @@ on_transaction(XactEvent event, void *unused)
 		return;
 	while (access(HOLD_FILE, F_OK) == 0)
 	{
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, WORKER_POLL_MS,
 						 PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 		CHECK_FOR_INTERRUPTS();
@@ -39,5 +39,5 @@ on_transaction(XactEvent event, void *unused)
 void
 init_subscriptions(void)
 {
-	RegisterXactCallback(on_transaction, NULL);
+	RegisterXactCallback(subscriptions_on_transaction, NULL);
 }

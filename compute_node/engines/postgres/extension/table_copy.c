@@ -32,20 +32,20 @@
 #include "utils/timeout.h"
 #include "utils/timestamp.h"
 
-enum { WATCH_INTERVAL_MS = 20, POLL_US = 500, MESSAGE_BYTES = 256 << 10 };
+enum { WATCH_INTERVAL_MS = 20, POLL_US = 500, COPY_BATCH_BYTES = 256 << 10 };
 
 static char *table_setting;
 
 static Oid copied_table; /* until the transaction ends */
 static Oid copied_owner;
 
-static planner_hook_type next_planner;
+static planner_hook_type table_copy_next_planner;
 
 static TimeoutId watch_timer;
 static Oid *locked; /* sorted; in TopTransactionContext */
 static int locked_count;
 
-static const PQcommMethods *plain;
+static const PQcommMethods *table_copy_next_methods;
 static PQcommMethods batching;
 static StringInfoData rows;
 
@@ -159,29 +159,29 @@ static PlannedStmt *
 plan_as_owner(Query *query, const char *text, int options, ParamListInfo parameters)
 {
 	if (!OidIsValid(copied_table) || InSecurityRestrictedOperation())
-		return next_planner(query, text, options, parameters);
+		return table_copy_next_planner(query, text, options, parameters);
 	require_copied_table(query);
-	return plan_as(copied_owner, next_planner, query, text, options, parameters);
+	return plan_as(copied_owner, table_copy_next_planner, query, text, options, parameters);
 }
 
 /* --- batches of rows ------------------------------------------------------------------------- */
 
 /* A message for each row would cost the client more than parsing them does. */
 static int
-put_message(char kind, const char *content, size_t size)
+table_copy_put_message(char kind, const char *content, size_t size)
 {
-	const bool is_batched = kind == 'd' && size < MESSAGE_BYTES; /* CopyData */
+	const bool is_batched = kind == 'd' && size < COPY_BATCH_BYTES; /* CopyData */
 
-	if (rows.len >= MESSAGE_BYTES || (rows.len > 0 && !is_batched))
+	if (rows.len >= COPY_BATCH_BYTES || (rows.len > 0 && !is_batched))
 	{
 		const int length = rows.len;
 
 		rows.len = 0;
-		if (plain->putmessage('d', rows.data, length) != 0)
+		if (table_copy_next_methods->putmessage('d', rows.data, length) != 0)
 			return EOF;
 	}
 	if (!is_batched)
-		return plain->putmessage(kind, content, size);
+		return table_copy_next_methods->putmessage(kind, content, size);
 	appendBinaryStringInfoNT(&rows, content, (int) size);
 	return 0;
 }
@@ -195,11 +195,11 @@ prepare_session(void)
 	MemoryContextSwitchTo(outer);
 	watch_timer = RegisterTimeout(USER_TIMEOUT, end_if_awaited);
 	RegisterXactCallback(on_transaction_end, NULL);
-	next_planner = planner_hook ? planner_hook : standard_planner;
+	table_copy_next_planner = planner_hook ? planner_hook : standard_planner;
 	planner_hook = plan_as_owner;
-	plain = PqCommMethods;
-	batching = *plain;
-	batching.putmessage = put_message;
+	table_copy_next_methods = PqCommMethods;
+	batching = *table_copy_next_methods;
+	batching.putmessage = table_copy_put_message;
 	PqCommMethods = &batching;
 }
 
@@ -245,7 +245,7 @@ show_copy_start(void)
 		elog(ERROR, "tables are copied from the writer only");
 	if (InSecurityRestrictedOperation())
 		elog(ERROR, "a function cannot start a copy");
-	if (!plain)
+	if (!table_copy_next_methods)
 		prepare_session();
 	watch_locks(atooid(table_setting));
 	start = GetXLogInsertRecPtr();

@@ -37,7 +37,7 @@ report_tls(void)
 
 /* A process's first commit ends InitPostgres, which has filled in the backend's status. */
 static void
-on_transaction(XactEvent event, pg_attribute_unused() void *unused)
+tls_status_on_transaction(XactEvent event, pg_attribute_unused() void *unused)
 {
 	static bool is_done;
 
@@ -60,5 +60,5 @@ init_tls_status(void)
 	if (!getenv("BOREAL_TLS_CERTIFICATE"))
 		return;
 	((struct config_bool *) find_option("ssl", false, false, ERROR))->show_hook = show_on;
-	RegisterXactCallback(on_transaction, NULL);
+	RegisterXactCallback(tls_status_on_transaction, NULL);
 }

@@ -49,8 +49,8 @@
 /* What the transaction has created or altered, and has not been examined yet. */
 static List *changed_relations, *new_constraints;
 
-static object_access_hook_type next_access;
-static ProcessUtility_hook_type next_utility;
+static object_access_hook_type unlogged_next_access;
+static ProcessUtility_hook_type unlogged_next_utility;
 static ExecutorCheckPerms_hook_type next_check;
 
 /* --- the mark -------------------------------------------------------------------------------- */
@@ -135,10 +135,10 @@ remember(List **list, Oid object)
 }
 
 static void
-on_access(ObjectAccessType access, Oid catalog, Oid object, int column, void *argument)
+unlogged_on_access(ObjectAccessType access, Oid catalog, Oid object, int column, void *argument)
 {
-	if (next_access)
-		next_access(access, catalog, object, column, argument);
+	if (unlogged_next_access)
+		unlogged_next_access(access, catalog, object, column, argument);
 	if (catalog == RelationRelationId && (access == OAT_POST_CREATE || access == OAT_POST_ALTER))
 		remember(&changed_relations, object);
 	else if (catalog == ConstraintRelationId && access == OAT_POST_CREATE)
@@ -209,7 +209,7 @@ examine_changes(void)
 
 /* VACUUM FULL and the CONCURRENTLY commands commit before their statement ends. */
 static void
-on_transaction(XactEvent event, void *unused pg_attribute_unused())
+unlogged_on_transaction(XactEvent event, void *unused pg_attribute_unused())
 {
 	if (event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE)
 	{
@@ -329,9 +329,10 @@ converts_relation(Node *statement)
 }
 
 static void
-on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext source,
-		   ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
-		   QueryCompletion *completion)
+unlogged_on_utility(PlannedStmt *planned, const char *text, bool is_read_only,
+					ProcessUtilityContext source, ParamListInfo parameters,
+					QueryEnvironment *environment, DestReceiver *receiver,
+					QueryCompletion *completion)
 {
 	static Oid altered; /* the table of the ALTER TABLE whose subcommands are running */
 	const Oid outer = altered;
@@ -361,8 +362,8 @@ on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
 		unlogged = persistence_command(alter)->subtype == AT_SetUnLogged;
 		persistence_command(alter)->subtype = AT_SetLogged;
 	}
-	next_utility(planned, text, is_read_only, source, parameters, environment, receiver,
-				 completion);
+	unlogged_next_utility(planned, text, is_read_only, source, parameters, environment, receiver,
+						  completion);
 	altered = outer; /* after an error, the next statement sets it */
 	if (controls_transaction || source == PROCESS_UTILITY_SUBCOMMAND)
 		return;
@@ -376,7 +377,7 @@ on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
 
 /* A reader has the rows, but Aurora's refuses them. The range table includes scanned partitions. */
 static bool
-on_check_permissions(List *range_table, List *permissions, bool raises)
+unlogged_on_check_permissions(List *range_table, List *permissions, bool raises)
 {
 	ListCell *cell;
 
@@ -393,11 +394,11 @@ on_check_permissions(List *range_table, List *permissions, bool raises)
 void
 init_unlogged(void)
 {
-	next_access = object_access_hook;
-	object_access_hook = on_access;
-	next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
-	ProcessUtility_hook = on_utility;
+	unlogged_next_access = object_access_hook;
+	object_access_hook = unlogged_on_access;
+	unlogged_next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	ProcessUtility_hook = unlogged_on_utility;
 	next_check = ExecutorCheckPerms_hook;
-	ExecutorCheckPerms_hook = on_check_permissions;
-	RegisterXactCallback(on_transaction, NULL);
+	ExecutorCheckPerms_hook = unlogged_on_check_permissions;
+	RegisterXactCallback(unlogged_on_transaction, NULL);
 }

@@ -14,7 +14,7 @@
 #include "parser/parsetree.h"
 #include "utils/fmgroids.h"
 
-static planner_hook_type next_planner;
+static planner_hook_type unlogged_catalog_next_planner;
 
 static Expr *
 oid_column(int table, AttrNumber column)
@@ -138,9 +138,9 @@ visit(Plan *plan, List *range_table)
 }
 
 static PlannedStmt *
-on_plan(Query *query, const char *text, int options, ParamListInfo parameters)
+unlogged_catalog_on_plan(Query *query, const char *text, int options, ParamListInfo parameters)
 {
-	PlannedStmt *planned = next_planner(query, text, options, parameters);
+	PlannedStmt *planned = unlogged_catalog_next_planner(query, text, options, parameters);
 
 	if (list_member_oid(planned->relationOids, RelationRelationId))
 	{
@@ -153,6 +153,6 @@ on_plan(Query *query, const char *text, int options, ParamListInfo parameters)
 void
 init_unlogged_catalog(void)
 {
-	next_planner = planner_hook ? planner_hook : standard_planner;
-	planner_hook = on_plan;
+	unlogged_catalog_next_planner = planner_hook ? planner_hook : standard_planner;
+	planner_hook = unlogged_catalog_on_plan;
 }

@@ -27,8 +27,8 @@ enum { PUBLISHED_TABLE_COLUMN = 2 }; /* of pg_get_publication_tables() */
  */
 static List *targets;
 
-static ProcessUtility_hook_type next_utility;
-static ExecutorStart_hook_type next_start;
+static ProcessUtility_hook_type unlogged_publications_next_utility;
+static ExecutorStart_hook_type unlogged_publications_next_start;
 static void (*next_decode)(LogicalDecodingContext *, XLogRecordBuffer *);
 static ReorderBufferApplyTruncateCB next_apply, next_stream;
 
@@ -119,9 +119,10 @@ check_named_tables(const char *publication)
 }
 
 static void
-on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext source,
-		   ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
-		   QueryCompletion *completion)
+unlogged_publications_on_utility(PlannedStmt *planned, const char *text, bool is_read_only,
+								 ProcessUtilityContext source, ParamListInfo parameters,
+								 QueryEnvironment *environment, DestReceiver *receiver,
+								 QueryCompletion *completion)
 {
 	const Node *statement = planned->utilityStmt;
 	const char *publication = NULL;
@@ -130,8 +131,8 @@ on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
 		publication = ((const CreatePublicationStmt *) statement)->pubname;
 	else if (IsA(statement, AlterPublicationStmt))
 		publication = ((const AlterPublicationStmt *) statement)->pubname;
-	next_utility(planned, text, is_read_only, source, parameters, environment, receiver,
-				 completion);
+	unlogged_publications_next_utility(planned, text, is_read_only, source, parameters, environment,
+									   receiver, completion);
 	if (!publication)
 		return;
 	CommandCounterIncrement();
@@ -169,7 +170,7 @@ start_with_targets(QueryDesc *query, int flags, List *tables)
 	PG_TRY();
 	{
 		unpublish_targets(0, InvalidOid);
-		next_start(query, flags);
+		unlogged_publications_next_start(query, flags);
 	}
 	PG_FINALLY();
 	{
@@ -179,7 +180,7 @@ start_with_targets(QueryDesc *query, int flags, List *tables)
 }
 
 static void
-on_start(QueryDesc *query, int flags)
+unlogged_publications_on_start(QueryDesc *query, int flags)
 {
 	List *opened = NIL;
 	ListCell *cell;
@@ -192,7 +193,7 @@ on_start(QueryDesc *query, int flags)
 			opened = lappend(opened, table_open(table, NoLock));
 	}
 	if (opened == NIL)
-		next_start(query, flags);
+		unlogged_publications_next_start(query, flags);
 	else
 		start_with_targets(query, flags, opened);
 	foreach(cell, opened)
@@ -206,9 +207,11 @@ init_unlogged_publications(void)
 	RmgrTable[RM_HEAP_ID].rm_decode = decode_heap;
 	wrap_builtin("pg_relation_is_publishable", is_publishable);
 	wrap_builtin("pg_get_publication_tables", next_published_table);
-	next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
-	ProcessUtility_hook = on_utility;
-	next_start = ExecutorStart_hook ? ExecutorStart_hook : standard_ExecutorStart;
-	ExecutorStart_hook = on_start;
+	unlogged_publications_next_utility =
+		ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	ProcessUtility_hook = unlogged_publications_on_utility;
+	unlogged_publications_next_start =
+		ExecutorStart_hook ? ExecutorStart_hook : standard_ExecutorStart;
+	ExecutorStart_hook = unlogged_publications_on_start;
 	CacheRegisterRelcacheCallback(unpublish_targets, 0);
 }

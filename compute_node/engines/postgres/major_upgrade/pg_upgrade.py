@@ -172,10 +172,12 @@ class Workspace:
 
     def _configure(self, directory: Path, binaries: PostgresBinaries) -> None:
         library = extension_library(self._config.engine_dir, binaries.major)
+        # pg_upgrade loads each library that a function names, and this one refuses to load late.
+        audit = ", pgaudit" if binaries.has_library("pgaudit") else ""
         settings = {
             "dynamic_shared_memory_type": "mmap",
             "fsync": "off",
-            "shared_preload_libraries": f'"{library}"',
+            "shared_preload_libraries": f'"{library}"{audit}',
         }
         contents = {
             "postgresql.conf": render(settings),

@@ -1,14 +1,16 @@
-"""Goal: five extensions work as AWS's guide sets them up, across a failover and on a clone.
+"""Goal: the seven packaged extensions work as AWS's guide sets them up, on each major version,
+across a failover and an upgrade, and on a clone. None lets a user act as a superuser.
 
-None lets a user act as a superuser.
-
-Method: a cluster of the AWS API, on a build with Debian 13's packages.
+Method: a cluster of the AWS API on the default build, and clusters of the other builds.
 """
 
 import asyncio
 import itertools
+import json
 import subprocess
+import sys
 from contextlib import closing
+from pathlib import Path
 
 import psycopg
 import pytest
@@ -17,24 +19,25 @@ from botocore.exceptions import ClientError
 from boreal.client.control import connect
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
 from tests.e2e.local import LocalCluster, local_cluster
-from tests.support import debian_extensions
 from tests.support.aws_account import Account
 from tests.support.waiting import until
 
-BUILD = "engine/extended"
+LIBRARIES = "rdsutils,pg_cron,pgaudit,pg_hint_plan,pg_partman_bgw"
 GROUP = {"DBClusterParameterGroupName": "extended"}
 APP = {"DBClusterIdentifier": "app", "Engine": "aurora-postgresql"}
 SET_UP = """
 create extension pg_cron; create extension pgaudit; create extension pg_repack;
 create extension pg_hint_plan; create schema partman; create extension pg_partman schema partman;
-create role rds_pgaudit; create role clerk login password 'a-password';
+create extension hypopg; create role rds_pgaudit; create role clerk login password 'a-password';
 grant usage on schema cron to clerk; alter role clerk set pgaudit.log to 'none';
 create table runs (instance text, who text, at timestamptz default now());
 grant insert on runs to clerk;
 create table items (id int primary key, n int default 0); grant select on items to rds_pgaudit;
 insert into items select generate_series(1, 5000);
+create unlogged table scratch (n int);
 create table events (id int not null) partition by range (id);
 select partman.create_parent('public.events', 'id', '10')"""
+BY_N = "create index on items (n)"
 JOB = "insert into runs select aurora_db_instance_identifier(), session_user"
 
 
@@ -49,8 +52,6 @@ def modify_group(rds, values):
 @pytest.fixture(scope="module")
 def fleet():
     with local_cluster() as running:
-        debian_extensions.install(running.directory / BUILD)
-        running.boreal("engines", "default", str(running.directory / BUILD))
         yield running
 
 
@@ -61,9 +62,8 @@ def rds(fleet):
         client.create_db_cluster_parameter_group(
             **GROUP, DBParameterGroupFamily=family, Description="x"
         )
-        libraries = "rdsutils,pg_cron,pgaudit,pg_hint_plan,pg_partman_bgw"
-        modify_group(client, {"shared_preload_libraries": libraries, "pgaudit.role": "rds_pgaudit"})
-        modify_group(client, {"rds.logical_replication": "1"})  # for blue/green
+        modify_group(client, {"shared_preload_libraries": LIBRARIES, "pgaudit.role": "rds_pgaudit"})
+        modify_group(client, {"rds.logical_replication": "1"})
         yield client
 
 
@@ -72,7 +72,11 @@ def app(fleet, rds):
     master = {"MasterUsername": "postgres", "MasterUserPassword": "a-password"}
     rds.create_db_cluster(**APP, **master, **GROUP, EngineVersion="17.5")
     add_instance(rds, "app-1")
-    app = LocalCluster(fleet.directory / "clusters" / "app")
+    return set_up(fleet, "app")
+
+
+def set_up(fleet, name):
+    app = LocalCluster(fleet.directory / "clusters" / name)
     app.query(SET_UP, login(app))
     app.query(f"select cron.schedule('runs', '1 second', '{JOB}')", login(app, "clerk"))
     return app
@@ -86,8 +90,9 @@ def add_instance(rds, name):
 
 
 def repack(cluster, *options):
-    client = cluster.directory.parents[1] / BUILD / "bin/pg_repack"
-    return [client, "--no-superuser-check", *options, login(cluster)]
+    place = (f"--data-dir={cluster.directory}", "--")
+    boreal = Path(sys.executable).with_name("boreal")
+    return [boreal, "pg_repack", *place, "--no-superuser-check", *options, login(cluster)]
 
 
 def login(cluster, user="postgres"):
@@ -112,6 +117,26 @@ def check_each_does_its_job(cluster):
     assert "Seq Scan" in value("/*+ SeqScan(items) */ explain select * from items where id = 1")
     assert "Seq Scan" not in value("explain select * from items where id = 1")
 
+    with cluster.connect(login(cluster)) as session:
+        by_n = "explain (format json) select * from items where n = -1"
+        assert "Seq Scan" in str(session.execute(by_n).fetchone())
+        ((index,),) = session.execute("select indexname from hypopg_create_index(%s)", (BY_N,))
+        assert index in str(session.execute(by_n).fetchone())
+        assert session.execute("select index_name from hypopg_list_indexes").fetchone() == (index,)
+
+        session.execute("select pg_create_logical_replication_slot('changes', 'wal2json', true)")
+        session.execute("insert into scratch values (1); insert into items values (-1, 7)")
+        session.execute("delete from items where id = -1")
+        decoded = session.execute(
+            "select data from pg_logical_slot_get_changes('changes', null, null)"
+        )
+        changes = [change for (text,) in decoded for change in json.loads(text)["change"]]
+        assert [
+            (each["kind"], each["table"], each.get("columnvalues"))
+            for each in changes
+            if each["schema"] != "cron" and each["table"] != "runs"
+        ] == [("insert", "items", [-1, 7]), ("delete", "items", None)]
+
     cluster.query("update items set n = n + 1", login(cluster))
     size, total = "select pg_relation_size('items')", "select sum(id * n) from items"
     bloated, expected = value(size), value(total)
@@ -134,6 +159,44 @@ def test_across_a_failover_and_on_a_clone(fleet, rds, app):
     fleet.boreal("clone", "copy", "--from=app")
     check_each_does_its_job(LocalCluster(fleet.directory / "clusters" / "copy"))
     fleet.boreal("drop", "copy", "--yes")
+
+
+def create(fleet, name, version):
+    settings = (
+        f"shared_preload_libraries={LIBRARIES}",
+        *("pgaudit.role=rds_pgaudit", "rds.logical_replication=1"),
+    )
+    fleet.boreal(
+        "create", name, f"--engine-version={version}", *(f"--setting={each}" for each in settings)
+    )
+    made = LocalCluster(fleet.directory / "clusters" / name)
+    made.query("create role postgres login createrole createdb password 'a-password'")
+    made.query("grant rds_superuser to postgres with admin option")
+    made.query("grant all on database postgres to postgres; grant all on schema public to postgres")
+    return set_up(fleet, name)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize(("version", "next_version"), [("16", "17"), ("17", "18")])
+def test_across_a_major_upgrade(fleet, version, next_version):
+    cluster = create(fleet, f"from-{version}", version)
+    check_each_does_its_job(cluster)
+    cluster.boreal("upgrade", f"--to={next_version}", timeout_s=600)
+    cluster.query(
+        "alter extension pg_hint_plan update; alter extension hypopg update", login(cluster)
+    )
+    check_each_does_its_job(cluster)
+    fleet.boreal("drop", f"from-{version}", "--yes")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_beside_postgis_on_the_newest_version(fleet):
+    cluster = create(fleet, "maps", "18.6+postgis")
+    cluster.query("create extension postgis", login(cluster))
+    check_each_does_its_job(cluster)
+    fleet.boreal("drop", "maps", "--yes")
 
 
 def test_only_an_active_job_prevents_a_pause(app):
@@ -163,6 +226,7 @@ def test_blue_green_is_refused_while_jobs_would_run_on_both_sides(fleet, app):
         "create trigger t after insert on cron.job execute function unique_key_recheck()",
         "alter table cron.job drop constraint not_as_boreal",
         "alter table hint_plan.hints add check (true)",
+        "create or replace view hypopg_list_indexes as select 1",
     ],
 )
 def test_no_statement_leads_to_the_superuser(app, statement):
