@@ -182,7 +182,9 @@ def create(fleet, name, version):
 def test_across_a_major_upgrade(fleet, version, next_version):
     cluster = create(fleet, f"from-{version}", version)
     check_each_does_its_job(cluster)
-    cluster.boreal("upgrade", f"--to={next_version}", timeout_s=600)
+    cluster.boreal(
+        "upgrade", f"--to={next_version}", "--allow-major-version-upgrade", timeout_s=600
+    )
     cluster.query(
         "alter extension pg_hint_plan update; alter extension hypopg update", login(cluster)
     )
