@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 from pymysql.constants import ER
 
 from boreal.engines.mysql.privileges import INTERNAL_ACCOUNTS
+from boreal.engines.mysql.tool_comment import TOOL_COMMENT
 from boreal.errors import BadUsage
 from boreal.migration.mysql.definition_reader import Definition, DefinitionReader
 from boreal.migration.mysql.dump import identifier
@@ -30,15 +31,15 @@ copy, and so need the zone in which the template's probably were.
 _STORED_COLUMNS: Final = """SELECT column_name FROM information_schema.columns
     WHERE table_schema = %s AND table_name = %s AND generation_expression = ''"""
 _RECORD_LOCKS: Final = (
-    """UPDATE performance_schema.setup_instruments SET enabled = 'YES'
+    f"""{TOOL_COMMENT} UPDATE performance_schema.setup_instruments SET enabled = 'YES'
     WHERE name = 'wait/lock/metadata/sql/mdl'""",
-    """UPDATE performance_schema.setup_consumers SET enabled = 'YES'
+    f"""{TOOL_COMMENT} UPDATE performance_schema.setup_consumers SET enabled = 'YES'
     WHERE name = 'global_instrumentation'""",
 )
 """The statements that make the Performance Schema record metadata locks. Nothing else shows which
 tables a transaction has read; locks from before stay unknown.
 """
-_SESSIONS: Final = """SELECT id FROM information_schema.processlist
+_SESSIONS: Final = f"""{TOOL_COMMENT} SELECT id FROM information_schema.processlist
     WHERE id <> CONNECTION_ID() AND user NOT IN %s AND (db = %s OR id IN (
         SELECT processlist_id FROM performance_schema.metadata_locks
         JOIN performance_schema.threads ON thread_id = owner_thread_id WHERE object_schema = %s))"""

@@ -71,7 +71,9 @@ class _Login:
             *(self._id, self._nonce, offered & 0xFFFF, wire.UTF8MB4),
             *(wire.AUTOCOMMIT, offered >> 16, len(self._nonce) + 1),
         )
-        parts = (shared.server_version or _VERSION, fixed, self._nonce[8:], wire.CACHING_SHA2)
+        version = shared.server_version or _VERSION
+        plugin = wire.NATIVE if version.startswith(b"8.0.") else wire.CACHING_SHA2  # as the server
+        parts = (version, fixed, self._nonce[8:], plugin)
         await self._raw.write(wire.packet(0, b"\n%b\0%b%b\0%b\0" % parts))
         payload = await self._receive(self._raw.read)
         tls = bool(int.from_bytes(payload[:4], "little") & offered & wire.TLS)

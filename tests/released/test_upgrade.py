@@ -17,6 +17,7 @@ from dataclasses import dataclass
 import pytest
 
 from boreal.engines.downloads import cached_download
+from boreal.engines.mysql.tool_comment import TOOL_COMMENT
 from boreal.local.cluster import directory_of
 from boreal.local.process_record import Record
 from boreal.system import syscalls
@@ -271,9 +272,17 @@ def test_its_clusters_stay_on_16_and_a_new_one_runs_17(upgraded):
         ]
 
 
+def test_the_mysql_volume_continues_its_binlog(upgraded):
+    shop = clone_and_mysql(upgraded.main)[1]
+    ((file, *_),) = shop.query(f"{TOOL_COMMENT} show binary log status")
+    assert file.startswith("binlog.")
+    assert file > "binlog.000001"
+
+
 def test_the_mysql_volume_has_got_auroras_procedures(upgraded):
     shop = clone_and_mysql(upgraded.main)[1]
     shop.query("call mysql.rds_rotate_slow_log")
+    shop.query("call mysql.rds_set_read_only(0)")
 
 
 def test_an_unlogged_table_has_its_rows_and_now_passes_them_to_a_clone(upgraded):

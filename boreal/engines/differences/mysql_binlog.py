@@ -82,7 +82,7 @@ REFUSALS: Final[tuple[Refusal, ...]] = (
         rule="global_read_lock",
         what="`FLUSH TABLES WITH READ LOCK` without a list of tables",
         code="1045",
-        message="Access denied for user (using password: YES)",
+        message="Access denied for user %s (using password: YES)",
         source=f"{GITHUB}ClickHouse/ClickHouse/issues/57604",
         example="FLUSH TABLES WITH READ LOCK",
     ),
@@ -92,6 +92,14 @@ REFUSALS: Final[tuple[Refusal, ...]] = (
         code="1396",
         message="Operation failed for 'rdsadmin'@'localhost'",
         source=f"{GUIDE}AuroraMySQL.Security.html",
-        example="ALTER USER rdsadmin@localhost ACCOUNT LOCK",
+        example="",  # without the rule, the server refuses it with another error
+    ),
+    Refusal(
+        rule="rds_set_read_only",
+        what="`CALL mysql.rds_set_read_only`, before version 3.06",
+        code="1305",
+        message="PROCEDURE mysql.rds_set_read_only does not exist",
+        source=f"{GUIDE}mysql-stored-proc-replicating.html",
+        example="",
     ),
 )

@@ -240,7 +240,7 @@ _STATIC = (
     _number("ngram_token_size", 2, 1, 10, "Characters in a token of the ngram parser."),
     _number("max_digest_length", 1024, 0, 16 * _KIB, "Bytes of a statement's digest."),
     _number("thread_stack", _MIB, _MIB, 16 * _MIB, "Bytes of each thread's stack."),
-    _flag("performance_schema", 1, "If not set, only Performance Insights uses it."),
+    _flag("performance_schema", 0, "Fills the tables of performance_schema and sys."),
     _text(system_time_zone.SETTING, system_time_zone.DEFAULT, "", "Name of the time zone SYSTEM."),
     replace(
         _text("tls_version", "TLSv1.2,TLSv1.3", "TLSv1.2 TLSv1.3", "TLS versions."), kind="list"

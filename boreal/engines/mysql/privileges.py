@@ -19,7 +19,7 @@ MASTER_PRIVILEGES: Final = SCHEMA_CHANGES + _listed("""SELECT, RELOAD, PROCESS, 
     CONNECTION_ADMIN, FLUSH_OPTIMIZER_COSTS, FLUSH_PRIVILEGES, FLUSH_STATUS, FLUSH_TABLES,
     FLUSH_USER_RESOURCES, ROLE_ADMIN, SET_ANY_DEFINER, SHOW_ROUTINE, XA_RECOVER_ADMIN""")
 RDS_ADMIN: Final = "rdsadmin"
-"""The account by which AWS manages a cluster. Here it is locked and has no privileges."""
+"""The account by which AWS manages a cluster. Here it is locked, and nothing runs as it."""
 IMPORT_APPLIER: Final = "boreal_import"
 """The account with whose privileges an import's binlog is applied. It cannot log in."""
 INTERNAL_ACCOUNTS: Final = frozenset(

@@ -6,6 +6,6 @@ They log in as the master user, so the server cannot tell them from other client
 from typing import Final
 
 TOOL_COMMENT: Final = "/* Boreal */"
-"""The comment that marks a query as Boreal's own. Such a query sees the real binlog and has MySQL
-8.4's SQL.
+"""The comment that marks a query as Boreal's own. Such a query sees the real binlog, grants and
+Performance Schema, and has MySQL 8.4's SQL.
 """

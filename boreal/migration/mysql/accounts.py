@@ -121,7 +121,7 @@ def read_accounts(source: Session) -> Accounts:
             if secondary_hash:
                 first = f"CREATE USER {account} IDENTIFIED WITH {plugin} AS 0x{secondary_hash}"
                 accounts.creations[-1:] = [first, _retaining(account, accounts.creations[-1])]
-            lines = source.column(f"SHOW GRANTS FOR {account}")
+            lines = source.column(f"{TOOL_COMMENT} SHOW GRANTS FOR {account}")
             reduced = [grants.reduce(line, schemas, wildcards=wildcards) for line in lines]
             accounts.grants += [statement for each in reduced for statement in each.statements]
             accounts.patterns += [f"{each.pattern} to {shown}" for each in reduced if each.pattern]

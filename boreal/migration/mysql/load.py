@@ -101,7 +101,7 @@ def possible_definers(session: Session) -> set[tuple[str, str]]:
     """The accounts that an object can run as.
 
     Boreal's and MySQL's own accounts have SYSTEM_USER, and the master user cannot name them.
-    Aurora's management account has no privileges here.
+    That includes Aurora's management account, which in older volumes has no privileges instead.
     """
     protected = "SELECT user, host FROM mysql.global_grants WHERE priv = 'SYSTEM_USER'"
     accounts = session.rows(f"SELECT user, host FROM mysql.user EXCEPT {protected}")  # noqa: S608

@@ -19,7 +19,7 @@ def check_rights(target: Session) -> list[Finding]:
     Returns a note about the objects whose definer was not imported, if there are any.
     """
     accounts = set(target.column("SELECT concat(user, '@', host) FROM mysql.user"))
-    accounts.discard(f"{RDS_ADMIN}@localhost")  # it has no privileges here
+    accounts.discard(f"{RDS_ADMIN}@localhost")  # nothing can run with its privileges
     definers = inventory.definers(target)
     excess = [
         f"{name} runs as {definer}"
@@ -30,6 +30,7 @@ def check_rights(target: Session) -> list[Finding]:
         f"{grantee} has {privilege}"
         for grantee, privilege in target.rows(_GLOBAL_PRIVILEGES)
         if privilege not in MASTER_PRIVILEGES
+        and grantee != f"'{RDS_ADMIN}'@'localhost'"
         and grantee.rpartition("@")[0][1:-1] not in INTERNAL_ACCOUNTS
     ]
     excess += [

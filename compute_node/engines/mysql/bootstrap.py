@@ -112,7 +112,7 @@ async def initialize(
         await _run(config, binaries, settings, statements, "--initialize-insecure")
         (path / "auto.cnf").unlink()  # the server_uuid
         await asyncio.to_thread(template.save, path)
-    statements = [*accounts.password_sql(config.master_password), "SHUTDOWN"]
+    statements = [*accounts.password_sql(config.master_password, config.aurora_version), "SHUTDOWN"]
     await _run(config, binaries, settings, statements)
     if lower_case:
         configuration.write_for(binaries, path / name_case.MARKER, b"")

@@ -25,6 +25,7 @@ def test_each_endpoint_has_the_requested_version(mysql_aurora):
             assert (session.get_server_info(), rows(session, VERSIONS)) == ("8.0.39", OF_3)
             plugin = rows(session, "select @@default_authentication_plugin")
             assert plugin == [("mysql_native_password",)]
+            assert rows(session, "select plugin from mysql.user where user = 'boreal'") == plugin
 
 
 def test_a_reader_replays_the_ddl_of_80(mysql_aurora):

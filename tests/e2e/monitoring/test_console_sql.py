@@ -17,7 +17,7 @@ from tests.support.waiting import until_async
 SLEEP = {"postgres": "select pg_sleep(600)", "mysql": "select 1 from (select 1) t where sleep(600)"}
 SLEEPING = {
     "postgres": "select 1 from pg_stat_activity where wait_event = 'PgSleep'",
-    "mysql": "select 1 from performance_schema.processlist where state = 'User sleep'",
+    "mysql": "select 1 from information_schema.processlist where state = 'User sleep'",
 }
 
 

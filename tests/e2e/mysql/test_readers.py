@@ -246,7 +246,7 @@ def test_a_commit_without_a_write_quorum_is_not_shown(cluster):
         with without_write_quorum(cluster):
             commit = pool.submit(rows, session, "commit")
             until(lambda: cluster.instance_status(writer).cut_off, "the writer to lose its quorum")
-            written = max((cluster.directory / writer / "mysql").glob("binlog.0*"))
+            written = max((cluster.directory / writer / "mysql").glob("mysql-bin-changelog.0*"))
             assert b"unacknowledged" in written.read_bytes(), "the lease ended before the commit"
             assert rows(reading, "select * from undurable") == []
             assert not commit.done()

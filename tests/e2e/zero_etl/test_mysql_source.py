@@ -419,7 +419,7 @@ async def test_binlogs_are_held_through_a_failover_but_not_in_a_clone(two):
     two.source.confirm(two.position.offset)
     await anext(two._events)
     await two.disconnect()
-    held, stopped_at = binlog_of(two.position.offset), two.position
+    held, stopped_at = binlog_of(two.position.offset, "mysql-bin-changelog"), two.position
     two.run("update a set v = 7", "flush binary logs")
     cluster.boreal("add-reader")
     await asyncio.to_thread(kill_writer, cluster)

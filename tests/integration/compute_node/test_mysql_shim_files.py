@@ -88,6 +88,7 @@ def volume():
     ("name", "in_volume", "tablespace"),
     [
         *((name, True, True) for name in ("ibdata1", "undo_001", "u.ibu", "d/#sql-ib1.ibd")),
+        *((f"mysql-bin-changelog.{end}", True, False) for end in ("000001", "index", "~rec~")),
         *((name, True, False) for name in ("binlog.1000000", "binlog.index", "undo_1_trunc.log")),
         *((name, True, False) for name in ("mysql/slow_log.CSV", "d/t_1.sdi")),
         *((name, False, False) for name in ("ibtmp1", "auto.cnf", "relay.000001", "d/t.cfg")),

@@ -17,7 +17,7 @@ from warehouse.errors import PositionLost
 from warehouse.model import Commit, Event, Table
 from warehouse.sources.mysql.catalog import Name
 from warehouse.sources.mysql.charsets import BINARY, UTF8, Charsets
-from warehouse.sources.mysql.positions import binlog_of, offset_of
+from warehouse.sources.mysql.positions import number_of, offset_of, start_of
 from warehouse.sources.mysql.statements import Action, Effect, effect_of
 from warehouse.sources.mysql.table_map import (
     DELETE_ROWS,
@@ -84,7 +84,7 @@ class Decoder:
         self._after = after
         self._tables = tables
         self._charsets = charsets
-        self._offset = offset_of(binlog_of(after), 0)
+        self._offset = start_of(after)
         self._transaction: _Transaction | None = None
         self._prepared: dict[bytes, _Prepared] = {}
         self._prepared_bytes = 0
@@ -106,7 +106,7 @@ class Decoder:
             while messages and self._waiting is None:
                 self._take(messages.popleft(), now_unix_s)
         except MALFORMED as error:
-            where = binlog_of(self._offset)
+            where = f"binlog number {number_of(self._offset)}"
             raise PositionLost(f"the source's {where} cannot be read: {error!r}") from None
         return self._events
 

@@ -27,9 +27,19 @@ def offset_of(binlog: str, position: int) -> int:
     return int(binlog.rpartition(".")[2]) << _POSITION_BITS | position
 
 
-def binlog_of(offset: int) -> str:
-    """The name of the binlog that an offset is in."""
-    return f"binlog.{offset >> _POSITION_BITS:06}"
+def number_of(offset: int) -> int:
+    """The sequence number of the binlog that `offset` is in."""
+    return offset >> _POSITION_BITS
+
+
+def start_of(offset: int) -> int:
+    """The offset of the beginning of the binlog that `offset` is in."""
+    return number_of(offset) << _POSITION_BITS
+
+
+def binlog_of(offset: int, base_name: str) -> str:
+    """The name of the binlog that an offset is in, given the name before the dot."""
+    return f"{base_name}.{number_of(offset):06}"
 
 
 async def logged_position(session: Session) -> Position:

@@ -120,13 +120,17 @@ class Session:
         self._packets = Packets()
         self.history = ""
         """The server's UUID. All writers of a volume have the same, and no other server has it."""
+        self.binlog_base_name = ""
+        """The name of the server's binlogs before the dot, which never changes in a volume."""
 
     async def open(self) -> None:
         """Log in. Raises NotNow if the server is no longer the writer."""
         async with self._guarded():
             await self._connection.open()
         await self.rows(_SETTINGS)
-        ((self.history, is_reader),) = await self.rows("SELECT @@server_uuid, @@innodb_read_only")
+        ((self.history, is_reader, self.binlog_base_name),) = await self.rows(
+            "SELECT @@server_uuid, @@innodb_read_only, SUBSTRING_INDEX(@@log_bin_basename, '/', -1)"
+        )
         if is_reader:
             raise NotNow("the source's writer has become a reader")
 

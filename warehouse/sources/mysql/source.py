@@ -71,7 +71,7 @@ class MysqlSource:
             position = await committed_position(session)
             self._confirmed = 0
             await session.rows(f"DELETE FROM {HOLDS} WHERE server_uuid <> @@server_uuid")  # noqa: S608
-            await self._hold(session, binlog_of(position.offset))
+            await self._hold(session, binlog_of(position.offset, session.binlog_base_name))
             names = await catalog.list_tables(session, self._includes)
             tables = await self._read_tables(session, names)
             return position, [tables[name] for name in sorted(tables)]
@@ -141,14 +141,15 @@ class MysqlSource:
 
         If a user's lock prevents the change, that is still `held`, the file retained so far.
         """
-        if binlog_of(offset) != held:
+        binlog = binlog_of(offset, session.binlog_base_name)
+        if binlog != held:
             try:
-                await self._hold(session, binlog_of(offset))
+                await self._hold(session, binlog)
             except SqlFailed as error:
                 if error.is_lock_timeout:  # as under FLUSH TABLES WITH READ LOCK
                     return held
                 raise
-        return binlog_of(offset)
+        return binlog
 
     async def _charsets_of(self, session: Session) -> Charsets:
         self._charsets = self._charsets or await read_charsets(session)
@@ -162,7 +163,7 @@ class MysqlSource:
 async def _request_dump(dump: Session, name: str, after: Position) -> None:
     if dump.history != after.history:
         raise PositionLost("the source is on another volume, as after a backtrack")
-    binlog = binlog_of(after.offset)
+    binlog = binlog_of(after.offset, dump.binlog_base_name)
     if binlog not in {row[0] for row in await dump.rows("SHOW BINARY LOGS")}:
         raise PositionLost(f"the source has purged {binlog}: the integration was too far behind")
     # A dump with the same UUID is ended by this one, so a lost connection leaves none behind.

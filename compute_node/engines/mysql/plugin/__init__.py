@@ -108,6 +108,7 @@ def options(config: ComputeConfig, *, writer: bool) -> dict[str, str]:
         "aurora_read_only": dict(config.settings).get("read_only", "0"),
         _READ_COMMITTED: dict(config.settings).get(_READ_COMMITTED, "0"),
         **binlog.plugin_options(dict(config.settings)),
+        "aurora_performance_schema": dict(config.settings).get("performance_schema", "0"),
         "aurora_status_file": str(status_file(config)),
         "aurora_global_status_file": str(global_status_file(config)),
         "aurora_volume_nodes": str(SIX_WAY.copies),

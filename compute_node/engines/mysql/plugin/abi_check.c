@@ -25,6 +25,7 @@ typedef union Scratch
 	AlterInfo alter;
 	AlterInplaceInfo inplace;
 	UserVariable variable;
+	SystemVariable system_variable;
 } Scratch;
 
 /* Only the checks use these. */
@@ -33,6 +34,14 @@ extern long opt_binlog_group_commit_sync_delay; /* the shim sets it */
 extern CharacterSet my_charset_utf8mb4_bin;
 extern Method variable_methods[] __asm__("_ZTV7sys_var");
 
+void construct_variable(
+	SystemVariable *, void *chain, const char *name, const char *comment, int flags, long offset,
+	int option, int argument_type, int show_type, long long initial, void *lock, int binlog_status,
+	VariableCheck *, VariableUpdate *, const char *substitute, int parse_flag,
+	SystemVariable *alias,
+	bool
+		is_deprecated) __asm__("_ZN7sys_varC2EP13sys_var_chainPKcS3_ili16get_opt_arg_type20enum_"
+							   "mysql_show_typexP8PolyLockNS_18binlog_status_enumEPFbPS_P3THDP7set_varEPFbS9_SB_13enum_var_typeES3_iS9_b");
 bool set_default_charset(CreateInfo *, const CharacterSet *) __asm__(
 	"_Z19set_default_charsetP14HA_CREATE_INFOPK12CHARSET_INFO");
 void copy_alter_info(AlterInfo *, const AlterInfo *,
@@ -59,7 +68,9 @@ variables_fit(void)
 		   HAS_DECLARED_SIZE(table_cache_size) && HAS_DECLARED_SIZE(table_cache_instances) &&
 		   HAS_DECLARED_SIZE(table_cache_size_per_instance) && HAS_DECLARED_SIZE(server_version) &&
 		   HAS_DECLARED_SIZE(opt_binlog_group_commit_sync_delay) &&
-		   HAS_DECLARED_SIZE(error_handler_hook) && HAS_DECLARED_SIZE(srv_page_size);
+		   HAS_DECLARED_SIZE(error_handler_hook) && HAS_DECLARED_SIZE(srv_page_size) &&
+		   HAS_DECLARED_SIZE(default_auth_plugin_name) &&
+		   HAS_DECLARED_SIZE(flag_global_instrumentation);
 }
 
 static size_t
@@ -120,14 +131,29 @@ character_set_fits(void)
 	return is_constant(my_charset_utf8mb4_bin.name, "utf8mb4");
 }
 
+/* The callbacks are only markers. */
 static bool
 system_variable_fits(void)
 {
 	static const char name[] = "sql_mode";
-	const SystemVariable *variable = find_variable(name, strlen(name));
+	VariableCheck *check = (VariableCheck *) (Method) character_set_fits;
+	VariableUpdate *update = (VariableUpdate *) (Method) page_size_fits;
+	Scratch scratch = {0}, chain = {0};
+	SystemVariable *variable = &scratch.system_variable;
 
-	return variable && variable->name.length == strlen(name) &&
-		   is_constant(variable->name.start, name);
+	construct_variable(variable, &chain, name, "", 0, 0, 0, 0, 0, 0, NULL, 0, check, update, NULL,
+					   0, NULL, false);
+	return variable->name.start == name && variable->name.length == strlen(name) &&
+		   variable->on_check == check && variable->on_update == update;
+}
+
+static bool
+perfschema_share_fits(void)
+{
+	const PerfschemaShare *perpetual = find_perfschema_share("global_status");
+	const PerfschemaShare *other = find_perfschema_share("threads");
+
+	return perpetual && perpetual->is_perpetual && other && !other->is_perpetual;
 }
 
 static bool
@@ -225,6 +251,7 @@ check_abi(void)
 		{page_size_fits, "InnoDB's page size"},
 		{character_set_fits, "the layout of CHARSET_INFO"},
 		{system_variable_fits, "the layout of sys_var"},
+		{perfschema_share_fits, "the layout of PFS_engine_table_share"},
 		{keyword_fits, "the layout of SYMBOL"},
 		{statement_names_fit, "the layout of sql_statement_names"},
 		{create_info_fits, "the layout of HA_CREATE_INFO"},

@@ -18,14 +18,14 @@ is_binlog_enabled(void)
 }
 
 bool
-sees_auroras_binlog(Session *session)
+sees_aurora(Session *session)
 {
 	return session && !has_comment && !is_replication_applier(session) && is_client(session) &&
 		   !is_account(session, BLUE_GREEN);
 }
 
 void
-note_binlog_comment(Text query)
+note_tool_comment(Text query)
 {
 	has_comment = query.length >= strlen(TOOL_COMMENT) &&
 				  memcmp(query.start, TOOL_COMMENT, strlen(TOOL_COMMENT)) == 0;
@@ -38,14 +38,6 @@ discard_row(void *protocol)
 {
 	(void) protocol;
 	return false;
-}
-
-static void
-replace_in_copy(Method *methods, Method original, Method replacement)
-{
-	for (int slot = 0; slot < PROTOCOL_METHODS; slot++)
-		if (methods[slot] == original)
-			methods[slot] = replacement;
 }
 
 /* Not earlier, because each column's description is sent as a row too. */
@@ -63,7 +55,7 @@ begin_discarding(void *protocol)
 static bool
 execute_show(ShowExecution *execute, void *command, Session *session)
 {
-	if (is_binlog_enabled() || !sees_auroras_binlog(session))
+	if (is_binlog_enabled() || !sees_aurora(session))
 		return execute(command, session);
 
 	Method **protocol = session_protocol(session), *original = *protocol;
@@ -97,7 +89,7 @@ refuse_show_binlogs(Lexer lexer)
 	Session *session = current_session();
 
 	(void) lexer;
-	return !is_binlog_enabled() && sees_auroras_binlog(session) &&
+	return !is_binlog_enabled() && sees_aurora(session) &&
 		   refuse_like_aurora(session, "binary_logs", NULL);
 }
 
@@ -122,7 +114,7 @@ refuse_binlog_dump(Session *session, const CommandEvent *event)
 	if (event->command != COM_BINLOG_DUMP && event->command != COM_BINLOG_DUMP_GTID)
 		return false;
 	has_comment = false;
-	if (!sees_auroras_binlog(session))
+	if (!sees_aurora(session))
 		return false;
 	if (!is_binlog_enabled())
 		return refuse_like_aurora(session, "binlog_dump", NULL);
@@ -142,8 +134,7 @@ refuse_binlog_dump(Session *session, const CommandEvent *event)
 static bool
 distrusts_creators(Session *session)
 {
-	return is_binlog_enabled() && !options.log_bin_trust_function_creators &&
-		   sees_auroras_binlog(session);
+	return is_binlog_enabled() && !options.log_bin_trust_function_creators && sees_aurora(session);
 }
 
 bool

@@ -6,10 +6,13 @@
  */
 #include "plugin.h"
 
+#include <stdio.h>
 #include <string.h>
 #include <strings.h>
 
 #include "tokens.h"
+
+enum { ACCOUNT_BYTES = 360 }; /* a user name has up to 96, and a host up to 255 */
 
 /* Whether `[=] value` follows, with a value of that kind other than `harmless`. */
 static bool
@@ -182,8 +185,33 @@ refuse_read_lock(Lexer lexer)
 {
 	next_token(&lexer);
 	accept_keyword(&lexer, "local no_write_to_binlog");
-	return accept_keyword(&lexer, "table tables") && accept_keyword(&lexer, "with") &&
-		   refuse_like_aurora(current_session(), "global_read_lock", NULL);
+	if (!accept_keyword(&lexer, "table tables") || !accept_keyword(&lexer, "with"))
+		return false;
+
+	Session *session = current_session();
+	Text user = {"", 0}, host = {"", 0};
+	char account[ACCOUNT_BYTES];
+	void *context;
+
+	if (!get_security_context(session, &context))
+	{
+		get_security_option(context, "priv_user", &user);
+		get_security_option(context, "priv_host", &host);
+	}
+	snprintf(account, sizeof account, "'%.*s'@'%.*s'", (int) user.length, user.start,
+			 (int) host.length, host.start);
+	return refuse_like_aurora(session, "global_read_lock", account);
+}
+
+/* Every volume has the procedure, because its cluster can be upgraded. */
+static bool
+refuse_newer_procedure(Lexer lexer)
+{
+	if (!is_version_3() || strcmp(options.version, "3.06") >= 0)
+		return false;
+	return accept_keyword(&lexer, "call") && has_value(next_token(&lexer), "mysql") &&
+		   accept_symbol(&lexer, '.') && has_value(next_token(&lexer), "rds_set_read_only") &&
+		   refuse_like_aurora(current_session(), "rds_set_read_only", NULL);
 }
 
 /* Accounts of that name with another host are the user's. */
@@ -239,6 +267,7 @@ static const struct
 	{"create_event", refuse_definer},
 	{"alter_event", refuse_definer},
 	{"flush", refuse_read_lock},
+	{"call_procedure", refuse_newer_procedure},
 	{"show_binlogs", refuse_show_binlogs},
 	{"create_trigger", refuse_trigger},
 	{"drop_trigger", refuse_trigger},

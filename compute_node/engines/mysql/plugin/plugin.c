@@ -10,7 +10,10 @@
  *	version_3_statements.c	translates 8.0's statements, and refuses those that 8.4 added
  *	guard.c				refuses what the volume cannot store, and what no privilege prevents
  *	binlog.c			hides the binlog until binlog_format is set
- *	shown_variables.c	the values of the binlog variables and read-only flags
+ *	session_binlog_format.c	accepts a session's binlog_format, and keeps logging rows
+ *	hidden_performance_schema.c	hides the Performance Schema until it is turned on
+ *	shown_variables.c	the values of those two features' variables, and of the read-only flags
+ *	shown_grants.c		SHOW GRANTS prints only what GRANT accepts
  *	privileges.c		MySQL 8.0's SET_USER_ID
  *	replay.c			an applier replays only what its agent allows, under the source's settings
  *	cascades.c			an applier's foreign keys change the rows that the writer's did
@@ -83,6 +86,7 @@ static Variable *variables[] = {
 				.comment = "The cluster's setting read_only",
 				.value = &options.read_only},
 	OPTION(binlog_format, VARIABLE_STRING | VARIABLE_HIDDEN, "The cluster's setting"),
+	OPTION(performance_schema, VARIABLE_BOOL | VARIABLE_HIDDEN, "The cluster's setting"),
 	OPTION(gtid_mode, VARIABLE_STRING | VARIABLE_HIDDEN, "The cluster's setting"),
 	OPTION(enforce_gtid_consistency, VARIABLE_STRING | VARIABLE_HIDDEN, "The cluster's setting"),
 	&(Variable){.flags = VARIABLE_BOOL,
@@ -148,7 +152,8 @@ init(void *plugin)
 	return !(init_tokens() && init_replay() && init_purge() && init_online_ddl() &&
 			 init_snapshot_reads() && show_role_as_innodb_read_only() && init_session_report() &&
 			 init_write_counters() && init_like_aurora() && init_hidden_replication() &&
-			 init_binlog() && init_cascades() && register_functions());
+			 init_binlog() && init_session_binlog_format() && init_hidden_performance_schema() &&
+			 init_shown_grants() && init_cascades() && register_functions());
 }
 
 static int
@@ -165,6 +170,7 @@ notify(Session *session, int event_class, const void *event)
 	if (event_class == EVENT_CONNECTION)
 	{
 		stop_reports();
+		forget_binlog_format();
 		reword_read_only_errors();
 		return refuse_connection(session, event);
 	}
@@ -175,6 +181,10 @@ notify(Session *session, int event_class, const void *event)
 		hide_replication(session, event);
 		if (((const CommandEvent *) event)->kind == COMMAND_START)
 		{
+			const int command = ((const CommandEvent *) event)->command;
+
+			if (command == COM_CHANGE_USER || command == COM_RESET_CONNECTION)
+				forget_binlog_format();
 			watch_settings(session);
 			return refuse_binlog_dump(session, event);
 		}
@@ -204,7 +214,7 @@ notify(Session *session, int event_class, const void *event)
 			   !hold_purge(session, event);
 	}
 	suspend_table_cache_for_hint(session, ((const ParseEvent *) event)->query);
-	note_binlog_comment(((const ParseEvent *) event)->query);
+	note_tool_comment(((const ParseEvent *) event)->query);
 	rewrite_query(session, event);
 	return 0;
 }

@@ -13,6 +13,9 @@
 #define REPLICATION "boreal_replication"
 /* It exempts a query of Boreal's tools from Aurora's rules (engines/mysql/tool_comment.py). */
 #define TOOL_COMMENT "/* Boreal */"
+/* The privileges that MySQL 8.0 lacks. */
+#define ADDED_PRIVILEGES                                                                           \
+	"allow_nonexistent_definer flush_privileges optimize_local_table set_any_definer transaction_gtid_tag"
 /* Replaces a disabled engine's name in a query. Its spelling tells it from a client's InnoDB. */
 #define SUBSTITUTE_ENGINE "iNNODB"
 
@@ -23,7 +26,7 @@ typedef struct Options
 	char *replay_socket, *topology_socket, *fault_socket, *budget_file, *volume_nodes;
 	char *refusals;
 	char *mysql_version; /* as clients see it */
-	bool reader, read_only, like_aurora;
+	bool reader, read_only, like_aurora, performance_schema;
 	char *binlog_format, *gtid_mode, *enforce_gtid_consistency; /* as the user has set them */
 	bool log_bin_trust_function_creators;
 } Options;
@@ -52,6 +55,7 @@ size_t bytes_of_symbol(const void *start); /* of one that the server exports; el
 bool make_writable(void *pointer); /* one in the server's constant data; false if it cannot */
 size_t find_method(const Method *methods, Method); /* its slot; 0 if it has none */
 bool replace_method(Method *methods, Method original, Method wrapper); /* false if it cannot */
+void replace_in_copy(Method *protocol_methods, Method original, Method replacement);
 bool init_like_aurora(void);
 bool is_version_3(void); /* of Aurora MySQL, in either mode */
 /*
@@ -116,14 +120,20 @@ bool refuse_statement(Session *, const QueryEvent *);
 bool is_account(Session *, const char *name);
 bool init_binlog(void);
 bool init_shown_variables(void);
-bool is_binlog_enabled(void);		 /* whether this instance would have a binlog on Aurora */
-bool sees_auroras_binlog(Session *); /* instead of the real one; NULL is allowed */
-void note_binlog_comment(Text query);
+bool is_binlog_enabled(void); /* whether this instance would have a binlog on Aurora */
+bool sees_aurora(Session *);  /* and not the real binlog, grants and so on; NULL is allowed */
+void note_tool_comment(Text query);
 bool refuse_binlog_dump(Session *, const CommandEvent *);
 bool refuse_show_binlogs(Lexer);
 bool refuse_trigger(Lexer);
 bool refuse_function(Lexer);
 void ignore_dump_settings(Session *, Lexer after_set);
+bool init_session_binlog_format(void);
+const char *chosen_binlog_format(void); /* by this thread's session; NULL if it has set none */
+void forget_binlog_format(void);
+bool init_hidden_performance_schema(void);
+bool init_shown_grants(void);
+Token find_added_privilege(Lexer after_verb); /* in a GRANT or REVOKE; TOKEN_END if there is none */
 void replace_set_user_id(Lexer after_verb, const ParseEvent *);
 
 #endif

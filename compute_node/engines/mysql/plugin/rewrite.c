@@ -275,19 +275,36 @@ is_name(Token token, const char *name)
 	return token.kind != TOKEN_STRING && has_value(token, name);
 }
 
-/* The table whose full name begins with `first`, if any. The lexer is then moved past it. */
+static bool
+is_default_schema(Session *session, const char *schema)
+{
+	void *string = NULL, *character_set;
+	Text name;
+
+	if (get_session_attribute(session, "schema", &string) || !string)
+		return false;
+
+	const bool is_equal = !get_string_data(string, &name.start, &name.length, &character_set) &&
+						  name.length == strlen(schema) && !memcmp(name.start, schema, name.length);
+
+	destroy_string(string);
+	return is_equal;
+}
+
+/* The table whose name begins with `first`, if any. The lexer is then moved past that name. */
 static const StatusTable *
-accept_status_table(Lexer *lexer, Token first)
+accept_status_table(Lexer *lexer, Token before, Token first)
 {
 	Lexer ahead = *lexer;
+	const bool is_qualified = accept_symbol(&ahead, '.');
+	const Token name = is_qualified ? next_token(&ahead) : first;
 
-	if (!accept_symbol(&ahead, '.'))
+	if (!is_qualified && !is_keyword(before, "from join straight_join") && !is_symbol(before, ','))
 		return NULL;
-
-	const Token name = next_token(&ahead);
-
 	for (const StatusTable *table = status_tables; table->name; table++)
-		if (is_name(first, table->schema) && is_name(name, table->name))
+		if (is_name(name, table->name) &&
+			(is_qualified ? is_name(first, table->schema)
+						  : is_default_schema(current_session(), table->schema)))
 		{
 			*lexer = ahead;
 			return table;
@@ -383,8 +400,9 @@ replace_status_table(Lexer lexer, const ParseEvent *event)
 
 	if (!text)
 		return;
-	for (Token token; references < MAX_REFERENCES && (token = next_token(&lexer)).kind;)
-		if ((table = accept_status_table(&lexer, token)))
+	for (Token token, before = {0};
+		 references < MAX_REFERENCES && (token = next_token(&lexer)).kind; before = token)
+		if ((table = accept_status_table(&lexer, before, token)))
 		{
 			append_range(&output, copied, token.start);
 			append_status_table(&output, table, lexer, for_driver);

@@ -132,6 +132,7 @@ typedef struct ConnectionEvent
 	int kind, status; /* not 0: the login has failed */
 } ConnectionEvent;
 
+enum { COM_CHANGE_USER = 17, COM_RESET_CONNECTION = 31 };
 enum { COM_QUIT = 1, COM_STMT_SEND_LONG_DATA = 24, COM_STMT_CLOSE = 25 }; /* have no response */
 
 typedef struct CommandEvent
@@ -247,6 +248,7 @@ enum {
 	ER_LOCK_WAIT_TIMEOUT = 1205,
 	ER_SPECIFIC_ACCESS_DENIED_ERROR = 1227,
 	ER_OPTION_PREVENTS_STATEMENT = 1290,
+	ER_INSIDE_TRANSACTION_PREVENTS_SWITCH_BINLOG_FORMAT = 1679,
 	ER_CANT_EXECUTE_IN_READ_ONLY_TRANSACTION = 1792,
 	ER_READ_ONLY_MODE = 1836,
 	ER_ALTER_OPERATION_NOT_SUPPORTED_REASON = 1846
@@ -275,11 +277,23 @@ char get_security_context(Session *, void **context) __asm__(
 char
 get_security_option(void *context, const char *name,
 					Text *value) __asm__("_Z27security_context_get_optionP16Security_contextPKcPv");
+
+typedef struct Grant /* std::pair<bool, bool>, which both processors return as an integer */
+{
+	bool is_granted, is_grantable;
+} Grant;
+
+Grant has_global_grant(void *context, const char *privilege,
+					   size_t length) __asm__("_ZN16Security_context16has_global_grantEPKcm");
 void *find_variable(const char *name, size_t length) __asm__("_Z19intern_find_sys_varPKcm");
 void *session_value(void *variable, Session *) __asm__("_ZN7sys_var15session_var_ptrEP3THD");
 void *global_value(void *variable) __asm__("_ZN7sys_var14global_var_ptrEv");
 int get_session_attribute(Session *, const char *name,
 						  void *value) __asm__("_ZN24mysql_thd_attributes_imp3getEP3THDPKcPv");
+/* For the attributes that are strings of the component services, such as "schema". */
+int get_string_data(void *string, const char **start, size_t *length, void **character_set) __asm__(
+	"_ZN16mysql_string_imp8get_dataEP15my_h_string_impPPKcPmPP18CHARSET_INFO_h_imp");
+void destroy_string(void *string) __asm__("_ZN16mysql_string_imp7destroyEP15my_h_string_imp");
 bool is_in_transaction(Session *) __asm__("_Z25thd_is_transaction_activeP3THD");
 void *statement_malloc(Session *, size_t size) __asm__("_Z9thd_allocP3THDm");
 void set_query(Session *, Text) __asm__("_ZN3THD9set_queryE17MYSQL_LEX_CSTRING");
@@ -356,11 +370,22 @@ extern char sql_keywords __asm__("_ZN8Lex_hash12sql_keywordsE");
 Keyword *find_keyword(const void *keywords, const char *word,
 					  unsigned length) __asm__("_ZNK8Lex_hash15get_hash_symbolEPKcj");
 
+/* The default of the login's first exchange, which the greeting names. */
+extern Text default_auth_plugin_name;
+
+/* Both return true if the SET must fail. */
+struct SystemVariable;
+typedef bool VariableCheck(struct SystemVariable *, Session *, void *assignment);
+typedef bool VariableUpdate(struct SystemVariable *, Session *, int scope);
+
 typedef struct SystemVariable /* sys_var */
 {
 	void *methods;
 	struct SystemVariable *next;
 	Text name;
+	char unused[0xA0];
+	VariableCheck *on_check, *pre_update;
+	VariableUpdate *on_update;
 } SystemVariable;
 
 /* Both take a list. `add_variables` returns true if it fails. */
@@ -506,7 +531,7 @@ int binlog_commit(void *binlog, Session *,
 				  bool is_whole_transaction) __asm__("_ZN13MYSQL_BIN_LOG6commitEP3THDb");
 void thd_binlog_pos(Session *, const char **file, unsigned long long *position);
 
-enum { BINLOG_FORMAT_MIXED = 0 };
+enum { BINLOG_FORMAT_MIXED = 0, BINLOG_FORMAT_ROW = 2 };
 
 extern Method delete_event_methods[] __asm__("_ZTV21Delete_rows_log_event");
 
@@ -565,6 +590,49 @@ GlobalValue variable_global_value __asm__(
 	"_ZN7sys_var16global_value_ptrEP3THDSt17basic_string_viewIcSt11char_traitsIcEE");
 SessionValue variable_session_value __asm__(
 	"_ZN7sys_var17session_value_ptrEP3THDS1_St17basic_string_viewIcSt11char_traitsIcEE");
+
+/* --- what clients see of grants -------------------------------------------------------------- */
+
+typedef bool StoreString(void *protocol, const char *, size_t length, const void *character_set);
+
+extern Method show_grants_methods[] __asm__("_ZTV19Sql_cmd_show_grants");
+ShowExecution show_grants __asm__("_ZN19Sql_cmd_show_grants13execute_innerEP3THD");
+StoreString
+	protocol_store_string __asm__("_ZN16Protocol_classic12store_stringEPKcmPK12CHARSET_INFO");
+
+/* --- the Performance Schema ------------------------------------------------------------------ */
+
+enum { HA_ERR_WRONG_COMMAND = 131, HA_ERR_END_OF_FILE = 137 };
+
+typedef struct PerfschemaShare /* PFS_engine_table_share */
+{
+	char unused[0x40];
+	bool is_perpetual; /* the table has rows also while the Performance Schema is off */
+} PerfschemaShare;
+
+typedef struct Instrument /* PFS_instr_class */
+{
+	int type;
+	bool is_enabled;
+} Instrument;
+
+extern Instrument global_metadata_class;
+extern bool flag_global_instrumentation;
+extern Method perfschema_methods[] __asm__("_ZTV13ha_perfschema");
+
+const PerfschemaShare *find_perfschema_share(const char *table) __asm__(
+	"_ZN16PFS_engine_table23find_engine_table_shareEPKc");
+int perfschema_open(Handler *, const char *path, int mode, unsigned flags,
+					const void *definition) __asm__("_ZN13ha_perfschema4openEPKcijPKN2dd5TableE");
+int perfschema_rnd_next(Handler *, void *row) __asm__("_ZN13ha_perfschema8rnd_nextEPh");
+int perfschema_index_read(
+	Handler *, void *row, const void *key, unsigned key_bytes,
+	int comparison) __asm__("_ZN13ha_perfschema10index_readEPhPKhj16ha_rkey_function");
+RowChange perfschema_write_row __asm__("_ZN13ha_perfschema9write_rowEPh");
+RowUpdate perfschema_update_row __asm__("_ZN13ha_perfschema10update_rowEPKhPh");
+int perfschema_delete_all_rows(Handler *) __asm__("_ZN13ha_perfschema15delete_all_rowsEv");
+int perfschema_truncate(Handler *,
+						void *definition) __asm__("_ZN13ha_perfschema8truncateEPN2dd5TableE");
 
 /* --- the system tables ----------------------------------------------------------------------- */
 

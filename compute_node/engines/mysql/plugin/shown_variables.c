@@ -1,5 +1,6 @@
 /*
- * Shows clients Aurora's values of the binlog's variables and the read-only flags.
+ * Shows clients Aurora's values of the binlog's variables, performance_schema and the read-only
+ * flags.
  *
  * @@name, SHOW VARIABLES and the Performance Schema all get a value from two virtual methods of
  * sys_var. Each variable here gets a copy of its class's virtual table, in which those are wrapped.
@@ -13,8 +14,9 @@
 typedef struct ShownVariable
 {
 	const char *name;
-	bool (*applies)(Session *); /* whether a session gets `value`; it may be passed NULL */
-	const void *(*value)(void); /* as the variable's method would return it; NULL: the real one */
+	bool (*applies)(Session *);	 /* whether a session gets `value`; it may be passed NULL */
+	const void *(*value)(void);	 /* as the variable's method would return it; NULL: the real one */
+	const char *(*chosen)(void); /* the session's own value, if it can have one; NULL: none */
 	Method *original, copy[VIRTUAL_TABLE_HEADER + VARIABLE_METHODS];
 } ShownVariable;
 
@@ -90,20 +92,28 @@ read_only(void)
 	return &options.read_only;
 }
 
+static const void *
+performance_schema(void)
+{
+	return &options.performance_schema;
+}
+
 static ShownVariable variables[] = {
+	{.name = "performance_schema", .applies = sees_aurora, .value = performance_schema},
 	{.name = "read_only", .applies = is_client_of_reader, .value = read_only},
 	{.name = "super_read_only", .applies = is_client_of_reader, .value = super_read_only},
-	{.name = "log_bin", .applies = sees_auroras_binlog, .value = log_bin},
-	{.name = "log_bin_basename", .applies = sees_auroras_binlog, .value = file_name},
-	{.name = "log_bin_index", .applies = sees_auroras_binlog, .value = file_name},
-	{.name = "log_bin_trust_function_creators",
-	 .applies = sees_auroras_binlog,
-	 .value = trusts_creators},
-	{.name = "binlog_format", .applies = sees_auroras_binlog, .value = binlog_format},
-	{.name = "gtid_mode", .applies = sees_auroras_binlog, .value = gtid_mode},
-	{.name = "enforce_gtid_consistency", .applies = sees_auroras_binlog, .value = gtid_consistency},
-	{.name = "gtid_executed", .applies = sees_auroras_binlog, .value = gtid_set},
-	{.name = "gtid_purged", .applies = sees_auroras_binlog, .value = gtid_set},
+	{.name = "log_bin", .applies = sees_aurora, .value = log_bin},
+	{.name = "log_bin_basename", .applies = sees_aurora, .value = file_name},
+	{.name = "log_bin_index", .applies = sees_aurora, .value = file_name},
+	{.name = "log_bin_trust_function_creators", .applies = sees_aurora, .value = trusts_creators},
+	{.name = "binlog_format",
+	 .applies = sees_aurora,
+	 .value = binlog_format,
+	 .chosen = chosen_binlog_format},
+	{.name = "gtid_mode", .applies = sees_aurora, .value = gtid_mode},
+	{.name = "enforce_gtid_consistency", .applies = sees_aurora, .value = gtid_consistency},
+	{.name = "gtid_executed", .applies = sees_aurora, .value = gtid_set},
+	{.name = "gtid_purged", .applies = sees_aurora, .value = gtid_set},
 };
 
 static const ShownVariable *
@@ -131,6 +141,8 @@ show_session(void *variable, Session *running, Session *target, StringView key)
 	const void *value = shown->applies(current_session()) ? shown->value() : NULL;
 	SessionValue *original = (SessionValue *) shown->original[session_slot];
 
+	if (shown->chosen && shown->chosen() && target == current_session() && shown->applies(target))
+		return shown->chosen();
 	return value ? value : original(variable, running, target, key);
 }
 

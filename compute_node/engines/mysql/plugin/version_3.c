@@ -1,11 +1,13 @@
 /*
  * The server's state that follows the requested version of Aurora: its keywords, the variables that
- * 8.4 removed, and the version that clients see.
+ * 8.4 removed, and the version and the greeting that clients see.
  */
 #include "plugin.h"
 
 #include <stdio.h>
 #include <string.h>
+
+#define NATIVE_PASSWORD "mysql_native_password"
 
 /* --- keywords -------------------------------------------------------------------------------- */
 
@@ -82,8 +84,8 @@ read_settings(void)
 
 	if (!policy || !protocols)
 		return false;
-	if (*policy && strstr(*policy, "mysql_native_password"))
-		default_plugin = "mysql_native_password";
+	if (*policy && strstr(*policy, NATIVE_PASSWORD))
+		default_plugin = NATIVE_PASSWORD;
 	if (!*protocols || !**protocols)
 		have_ssl = "DISABLED";
 	return true;
@@ -147,9 +149,18 @@ show_requested_version(void)
 	return true;
 }
 
+/* 8.4.2 proposes caching_sha2_password whatever the policy is. Some clients know only this one. */
+static void
+propose_native_password(void)
+{
+	default_auth_plugin_name = (Text){NATIVE_PASSWORD, strlen(NATIVE_PASSWORD)};
+}
+
 bool
 init_version_3(void)
 {
+	if (is_version_3())
+		propose_native_password();
 	if (register_removed_variables() && show_requested_version() &&
 		(!is_version_3() || (remove_reserved_words() && init_version_3_statements())))
 		return true;

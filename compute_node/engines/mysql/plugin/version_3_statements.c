@@ -339,17 +339,23 @@ check_load(Session *session, Lexer lexer)
 	}
 }
 
-static void
-check_privileges(Session *session, Lexer lexer)
+Token
+find_added_privilege(Lexer lexer)
 {
-	static const char added[] = "allow_nonexistent_definer flush_privileges optimize_local_table "
-								"set_any_definer transaction_gtid_tag";
 	Token found = {0}, token;
 
 	while ((token = next_in_statement(&lexer)).kind && !is_keyword(token, "on to from"))
-		if (is_keyword(token, added))
+		if (is_keyword(token, ADDED_PRIVILEGES) && lexer.depth == 0) /* or else it is a column */
 			found = token;
-	if (found.kind && is_keyword(token, "on")) /* or else it is a role */
+	return is_keyword(token, "on") ? found : (Token){0}; /* or else it is a role */
+}
+
+static void
+check_privileges(Session *session, Lexer lexer)
+{
+	const Token found = find_added_privilege(lexer);
+
+	if (found.kind)
 		refuse_name(session, "new-privilege", found);
 }
 

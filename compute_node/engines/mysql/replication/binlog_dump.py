@@ -10,7 +10,6 @@ settles by the binlog. One that is not whole is held back, because recovery woul
 
 from __future__ import annotations
 
-import re
 import struct
 import zlib
 from collections.abc import Iterable, Iterator
@@ -18,11 +17,11 @@ from enum import IntEnum
 from typing import IO, Final
 
 from boreal.engines.mysql import items
+from boreal.engines.mysql.binlog import FILE_NAME
 from boreal.engines.mysql.items import Kind
 from boreal.engines.mysql.volume_state import VolumeFile, VolumeState
 from boreal.errors import BelowLogStart, CorruptData
 from compute_node.engines.mysql.replication.gtids import GtidSet
-from compute_node.engines.mysql.server.configuration import BINLOG
 
 MAGIC: Final = b"\xfebin"
 EVENT_HEADER: Final = struct.Struct("<IBIIIH")
@@ -31,7 +30,6 @@ SOURCE_ID: Final = 1
 """The server id of every writer."""
 CHUNK_BYTES: Final = 1024 * 1024
 
-_NAME: Final = re.compile(rf"{BINLOG}\.([0-9]{{6,10}})")
 _CHECKSUM: Final = struct.Struct("<I")
 _FLAGS_AT: Final = EVENT_HEADER.size - 2
 _IN_USE, _ARTIFICIAL = 0x01, 0x20
@@ -55,7 +53,7 @@ class _Type(IntEnum):
 
 def binlogs_of(state: VolumeState) -> list[VolumeFile]:
     """The volume's binlog files, oldest first."""
-    found = ((_NAME.fullmatch(file.name), file) for file in state.files.values())
+    found = ((FILE_NAME.fullmatch(file.name), file) for file in state.files.values())
     by_sequence = {int(match[1]): file for match, file in found if match}
     return [by_sequence[sequence] for sequence in sorted(by_sequence)]
 
@@ -99,7 +97,7 @@ class BinlogDump:
         """Process WAL items, each a kind and a body, and yield the events that they complete."""
         for kind, body in changes:
             number = int.from_bytes(body[:4], "little")
-            if kind == Kind.NAME and _NAME.fullmatch(name := body[4:].decode(errors="replace")):
+            if kind == Kind.NAME and FILE_NAME.fullmatch(name := body[4:].decode(errors="replace")):
                 self.begin(number, name)
             elif kind == Kind.BYTES and number == self._number:
                 _, offset = items.BYTES.unpack_from(body)

@@ -51,13 +51,9 @@ _LOCKS: Final = """
         lock_duration
     FROM performance_schema.metadata_locks
     JOIN performance_schema.threads ON thread_id = owner_thread_id"""
-"""A query for all metadata locks. It finds at least its own, unless the instrument is off."""
+"""A query for all metadata locks. A reader records them whatever users set."""
 _LONG_STATEMENTS: Final = f"""{_LIVE_CLIENTS} AND command <> 'Sleep' AND time >= %s
     AND IFNULL(state, '') NOT LIKE 'Waiting for table %%'"""
-_OLDEST_TRANSACTION: Final = f"""
-    SELECT trx_mysql_thread_id FROM information_schema.innodb_trx
-    WHERE trx_mysql_thread_id IN ({_LIVE_CLIENTS}) AND trx_started <= now() - INTERVAL %s SECOND
-    ORDER BY trx_started LIMIT 1"""
 
 _log = logs.Log()
 
@@ -142,8 +138,6 @@ class Conflicts:
     async def _blockers(self, appliers: Sequence[Row]) -> set[int]:
         min_age_s = int(MAX_WAIT_S) - 1  # what began during the wait is not its cause
         locks = [Lock(*row) for row in await self._session.execute(_LOCKS)]
-        if not locks:  # the user has turned the Performance Schema off
-            return await self._sessions(_OLDEST_TRANSACTION, min_age_s)
         blockers = set[int]()
         for applier, state in appliers:
             own = [lock for lock in locks if lock.session == applier]

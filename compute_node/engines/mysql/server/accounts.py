@@ -11,7 +11,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from boreal.engines.mysql.privileges import MASTER_PRIVILEGES, MASTER_ROLE, SCHEMA_CHANGES
+from boreal.engines.mysql.privileges import (
+    MASTER_PRIVILEGES,
+    MASTER_ROLE,
+    RDS_ADMIN,
+    SCHEMA_CHANGES,
+)
+from boreal.model.aurora_versions import is_version_3
 from compute_node.config import ADMIN, MASTER
 from compute_node.engines.mysql.server import rds_configuration, rds_objects
 
@@ -59,10 +65,11 @@ def bootstrap_sql() -> list[str]:
     ]
 
 
-def password_sql(master_password: str) -> list[str]:
+def password_sql(master_password: str, aurora_version: str) -> list[str]:
     """The statements that let the master user log in, after those of `bootstrap_sql`."""
-    change = f"ALTER USER {MASTER} IDENTIFIED BY {_literal(master_password)} ACCOUNT UNLOCK"
-    return ["SET NAMES utf8mb4", change]
+    plugin = "mysql_native_password" if is_version_3(aurora_version) else "caching_sha2_password"
+    identified = f"IDENTIFIED WITH {plugin} BY {_literal(master_password)}"
+    return ["SET NAMES utf8mb4", f"ALTER USER {MASTER} {identified} ACCOUNT UNLOCK"]
 
 
 def _internal_accounts() -> list[str]:
@@ -72,6 +79,9 @@ def _internal_accounts() -> list[str]:
         f"""CREATE USER {REPLICATION} {_NO_LIMITS} ACCOUNT LOCK
             PASSWORD HISTORY 0 PASSWORD REUSE INTERVAL 0 DAY""",
         f"GRANT REPLICATION SLAVE, SYSTEM_USER, CONNECTION_ADMIN ON *.* TO {REPLICATION}",
+        # Nobody logs in as it, and SYSTEM_USER keeps users from naming it as a definer or role.
+        f"CREATE USER {RDS_ADMIN}@localhost ACCOUNT LOCK",
+        f"GRANT ALL ON *.* TO {RDS_ADMIN}@localhost WITH GRANT OPTION",
         # `--initialize` loads no plugins, so CREATE USER cannot name this one.
         f"UPDATE mysql.user SET plugin = 'boreal_agent' WHERE user = '{ADMIN}'",  # noqa: S608
     ]

@@ -7,6 +7,7 @@ import zlib
 from collections.abc import Mapping
 from pathlib import Path
 
+from boreal.engines.mysql import binlog
 from boreal.engines.mysql.binaries import MysqlBinaries
 from boreal.engines.mysql.parameters import OF_THE_PLUGIN
 from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
@@ -17,7 +18,6 @@ from compute_node.engines.mysql import plugin
 from compute_node.engines.mysql.server import accounts, performance_schema
 from compute_node.server_logs import GENERAL, SLOW_QUERY, ServerLog, prepare_directory
 
-BINLOG = "binlog"
 SOURCE_SILENCE_S = 10
 """How long a binlog source may send nothing before its replica reconnects."""
 _MIN_REDO_MIB, _MAX_REDO_MIB = 100, 1024
@@ -64,7 +64,6 @@ DEFAULTS = {
 }
 
 _BINLOG_SETTINGS = {
-    "log_bin": BINLOG,
     "gtid_mode": "ON",
     "enforce_gtid_consistency": "ON",
     # A start reads the whole last binlog.
@@ -131,6 +130,7 @@ def settings_of(config: ComputeConfig, binaries: MysqlBinaries, *, writer: bool)
             if name not in OF_THE_PLUGIN and not name.startswith(performance_schema.PARAMETER)
         },
         **VOLUME_SETTINGS,
+        "log_bin": binlog.base_name(file.name for file in data_directory(config).glob("*.*")),
         **_BINLOG_SETTINGS,
         **(_WRITER_SETTINGS if writer else _READER_SETTINGS),
         **binaries.path_settings(),

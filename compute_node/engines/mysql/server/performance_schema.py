@@ -1,8 +1,9 @@
 """The Performance Schema's options, and the instruments that Performance Insights needs.
 
-It can be switched on only at a start. So unless users set the parameter `performance_schema`, it is
-on, small, and collects nothing until a sampler enables what it needs. Only a reader always has its
-metadata locks recorded, since a lock that was taken before the instrument was enabled never shows.
+It can be switched on only at a start. So unless users turn on the parameter `performance_schema`, a
+small one runs for the agent, and `plugin/hidden_performance_schema.c` shows it to clients as off.
+It collects nothing until a sampler enables what it needs. Only a reader always has its metadata
+locks recorded, since a lock that was taken before the instrument was enabled never shows.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ _MANAGED_OPTIONS: Final[Mapping[str, str]] = {
     f"{PARAMETER}_consumer_events_statements_history": "OFF",
     f"{PARAMETER}_consumer_events_transactions_current": "OFF",
 }
-"""The Performance Schema's options unless users set their own.
+"""The Performance Schema's options unless users turn it on.
 
 They take 25 MiB, where MySQL's own defaults take 230 MiB.
 """
@@ -76,13 +77,18 @@ _WITHOUT_AGENT: Final = (
 Execute = Callable[[str, Arguments], Awaitable[list[Row]]]
 
 
+def is_on(chosen: Mapping[str, str]) -> bool:
+    """Whether clients have the Performance Schema, given the settings of the server's start."""
+    return chosen.get(PARAMETER, "0").upper() in {"1", "ON"}
+
+
 def options(chosen: Mapping[str, str], *, writer: bool) -> Mapping[str, str]:
     """Return the Performance Schema's server options.
 
-    The user's own options in `chosen` count only if they include `performance_schema` itself.
+    The user's own options in `chosen` count only if they turn it on.
     """
     own = {name: value for name, value in chosen.items() if name.startswith(PARAMETER)}
-    options = own if PARAMETER in own else _MANAGED_OPTIONS
+    options = own if is_on(chosen) else _MANAGED_OPTIONS
     return options if writer else {**options, **_READER_OPTIONS}
 
 

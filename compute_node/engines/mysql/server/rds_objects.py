@@ -1,7 +1,4 @@
-"""Adds Aurora's account rdsadmin, and the procedures that volumes up to release 1.1 lack.
-
-A new volume is created with the procedures, and a writer adds them to an older one.
-"""
+"""Aurora's account rdsadmin and most of its procedures. A writer adds what its volume lacks."""
 
 from __future__ import annotations
 
@@ -32,9 +29,19 @@ STATEMENTS: Final = (
 Each is idempotent. The effect of the last shows that all have run.
 """
 
+_SET_READ_ONLY: Final = "rds_set_read_only"
+_CREATE_SET_READ_ONLY: Final = f"""CREATE {_DEFINER} PROCEDURE mysql.{_SET_READ_ONLY}(mode INT)
+    SET GLOBAL aurora_read_only = mode, GLOBAL read_only = mode OR @@super_read_only"""
+"""The statement for the procedure that needs the plugin, which a volume's creation lacks.
+
+Turning `read_only` off would end the `super_read_only` of a reader or an import channel.
+"""
 _CREATE_ACCOUNT: Final = f"CREATE USER IF NOT EXISTS {RDS_ADMIN}@localhost ACCOUNT LOCK"
-"""The statement that creates rdsadmin. It has no privileges, so it is harmless as a definer."""
-_IS_COMPLETE: Final = """SELECT 1 FROM information_schema.routines
+"""The statement that adds rdsadmin to an older volume.
+
+It gets no privileges there, because users' objects may already name it as their definer.
+"""
+_HAS_PROCEDURE: Final = """SELECT 1 FROM information_schema.routines
     WHERE routine_schema = 'mysql' AND routine_name = %s"""
 _HAS_ACCOUNT: Final = "SELECT 1 FROM mysql.user WHERE user = %s"
 
@@ -51,9 +58,11 @@ async def add_missing(session: Session) -> None:
     try:
         if await session.execute(_HAS_ACCOUNT, (BLUE_GREEN,)):
             return
-        if not await session.execute(_IS_COMPLETE, (_LAST_PROCEDURE,)):
+        if not await session.execute(_HAS_PROCEDURE, (_LAST_PROCEDURE,)):
             for statement in STATEMENTS:
                 await session.execute(statement)
+        if not await session.execute(_HAS_PROCEDURE, (_SET_READ_ONLY,)):
+            await session.execute(_CREATE_SET_READ_ONLY)
         if not await session.execute(_HAS_ACCOUNT, (RDS_ADMIN,)):
             await session.execute(_CREATE_ACCOUNT)
     except pymysql.DatabaseError as error:

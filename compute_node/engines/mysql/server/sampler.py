@@ -19,10 +19,15 @@ from pymysql.constants import ER
 from boreal.errors import NotNow
 from compute_node.config import ADMIN
 from compute_node.engines.mysql.server.accounts import REPLICATION
-from compute_node.engines.mysql.server.performance_schema import PARAMETER, TABLE_IO, Instruments
+from compute_node.engines.mysql.server.performance_schema import (
+    PARAMETER,
+    TABLE_IO,
+    Instruments,
+    is_on,
+)
 from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.engines.mysql.server.session import Arguments, Row, Session
-from compute_node.sampling import CPU, MAX_TEXT_BYTES, TIMEOUT_S, ActiveSession, Totals, Wait
+from compute_node.sampling import CPU, TIMEOUT_S, ActiveSession, Totals, Wait
 from compute_node.sampling.sql_text import Dialect
 
 _SETTINGS: Final = f"""
@@ -51,15 +56,6 @@ _THREADS: Final = f"""
 """The query for the active client sessions, from the Performance Schema.
 
 A prepared statement has no digest, and its text is in the process list.
-"""
-_PROCESSES: Final = f"""
-    SELECT id, state, 0, CAST(LEFT(info, {MAX_TEXT_BYTES}) AS BINARY), NULL, NULL, user,
-        REGEXP_REPLACE(host, ':[0-9]+$', ''), db, NULL, 0
-    FROM information_schema.processlist
-    WHERE command NOT IN {_IDLE} AND user NOT IN {_NOT_CLIENTS}"""  # noqa: S608
-"""The query for the active client sessions when the Performance Schema is off.
-
-It has the columns of `_THREADS`.
 """
 _LOCK_WAITS: Final = """
     SELECT trx_mysql_thread_id FROM information_schema.innodb_trx WHERE trx_state = 'LOCK WAIT'"""
@@ -99,10 +95,6 @@ _TOTALS: Final = f"""
 _TEXTS: Final = f"SELECT digest, CAST(digest_text AS BINARY) FROM {_DIGESTS} WHERE digest IN ({{}})"  # noqa: S608
 _NEARLY_FULL: Final = 0.8
 
-_OFF: Final = (
-    "Statement statistics, applications and table I/O waits are missing, because the parameter "
-    "performance_schema is 0."
-)
 _CLIENT_ERRORS: Final = range(2000, 3000)
 """The codes of client-side errors, which mean that the connection is lost."""
 _NO_DIGESTS: Final = "Statement statistics are missing, because max_digest_length is 0."
@@ -135,9 +127,8 @@ class MysqlSampler:
     def __init__(self, mysqld: Mysqld, session: Session) -> None:
         self._mysqld = mysqld
         self._session = session
-        self._is_managed = PARAMETER not in dict(mysqld.started_with)
+        self._is_managed = not is_on(dict(mysqld.started_with))
         self._max_digests = 0
-        self._has_schema = False
         self._truncate = False
         self.instruments = Instruments(self._execute)
         self.limitation = ""
@@ -147,12 +138,9 @@ class MysqlSampler:
         it needs.
         """
         await self._execute(_SETTINGS)
-        ((self._has_schema, self._max_digests),) = await self._execute(
-            f"SELECT @@{PARAMETER}, IF(@@max_digest_length, @@{PARAMETER}_digests_size, 0)"
+        ((self._max_digests,),) = await self._execute(
+            f"SELECT IF(@@max_digest_length, @@{PARAMETER}_digests_size, 0)"
         )
-        if not self._has_schema:
-            self.limitation = _OFF
-            return
         if not self._max_digests:
             self.limitation = _NO_DIGESTS
         await self._enable_instruments()
@@ -165,7 +153,7 @@ class MysqlSampler:
         """Return the active sessions of clients and scheduled events, without the replication
         applier.
         """
-        rows = await self._execute(_THREADS if self._has_schema else _PROCESSES)
+        rows = await self._execute(_THREADS)
         may_wait = any(_state_wait(state) is None for _, state, *_ in rows)
         locked = await self._lock_waits() if may_wait else set()
         return [_session(row, locked) for row in rows]
@@ -178,7 +166,7 @@ class MysqlSampler:
 
     async def totals(self) -> list[Totals] | None:
         """Return the cumulative statement counters by schema and digest, or None if unavailable."""
-        if not (self._has_schema and self._max_digests):
+        if not self._max_digests:
             return None
         await self._enable_instruments()
         rows = await self._read_digests(_TOTALS)

@@ -330,14 +330,14 @@ async def _states(
         and name not in OF_THE_AGENT
         and str(values.get(name, each.default)) != started.get(name, each.default)
     }
-    if (performance_schema.PARAMETER in values) != (performance_schema.PARAMETER in started):
-        awaiting.add(performance_schema.PARAMETER)  # unset is neither 0 nor 1
     states = []
     for name in sorted({*chosen, *awaiting, *problems}):
         state = compute_pb2.SettingState(name=name, problem=problems.get(name, ""))
         if parameter := PARAMETERS.get(name):
             value = values.get(name, parameter.default)
-            if parameter.is_static and (name in OF_THE_PLUGIN or not parameter.is_variable):
+            # The agent's session has a Performance Schema whatever the setting is.
+            is_hidden = name in OF_THE_PLUGIN or name == performance_schema.PARAMETER
+            if parameter.is_static and (is_hidden or not parameter.is_variable):
                 value = started.get(name, parameter.default)
             elif name not in OF_THE_AGENT and name not in OF_THE_PLUGIN:
                 ((value,),) = await mysqld.session.execute(f"SELECT @@GLOBAL.{name}")

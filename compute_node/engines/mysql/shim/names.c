@@ -107,8 +107,11 @@ boreal_file_kind(const char *name)
 		return ends_with(name, ".cfg") ? FILE_LOCAL : FILE_PLAIN;
 	if (is_numbered(name, "ibdata") || is_numbered(name, "undo_"))
 		return FILE_TABLESPACE;
-	if (is_numbered(name, "binlog."))
+	/* A volume keeps the name that its binlogs began with (boreal/engines/mysql/binlog.py). */
+	const char *binlog = starts_with(name, "binlog.") ? "binlog." : "mysql-bin-changelog.";
+
+	if (is_numbered(name, binlog))
 		return FILE_BINLOG;
 	/* The binlog's index with its helpers, and the markers of unfinished undo truncations. */
-	return starts_with(name, "binlog.") || starts_with(name, "undo_") ? FILE_PLAIN : FILE_LOCAL;
+	return starts_with(name, binlog) || starts_with(name, "undo_") ? FILE_PLAIN : FILE_LOCAL;
 }

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from boreal.engines.mysql import binlog
 from boreal.engines.mysql.items import NO_SPACE, PAGE_BYTES
 from boreal.engines.mysql.volume_state import VolumeFile, VolumeState
 
@@ -22,7 +23,6 @@ _BINLOG_BLOCKS = 1024
 The rest of a larger one is left to sequential read-ahead.
 """
 _UNDO = re.compile(r"undo_\d+|.*\.ibu")
-_BINLOG = re.compile(r"binlog\.\d+")
 
 
 class BlockRange(NamedTuple):
@@ -36,7 +36,7 @@ class BlockRange(NamedTuple):
 def start_reads(state: VolumeState) -> list[BlockRange]:
     """Return the block ranges that mysqld reads at its start, in about the order of their use."""
     tablespaces = [file for file in state.files.values() if file.space != NO_SPACE]
-    binlogs = [file for file in state.files.values() if _BINLOG.fullmatch(file.name)]
+    binlogs = [file for file in state.files.values() if binlog.FILE_NAME.fullmatch(file.name)]
     ranges = [BlockRange(file.name, 0, _HEADER_BLOCKS) for file in tablespaces]
     for file in tablespaces:
         if _UNDO.fullmatch(file.name):

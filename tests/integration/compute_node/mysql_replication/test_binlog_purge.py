@@ -81,24 +81,24 @@ async def stream(server, monkeypatch):
 async def test_a_hold_follows_what_is_confirmed_and_outlasts_a_failover(server, stream):
     start, tables = await stream.create()
     as_admin(server, *["flush binary logs"] * 2, "insert into d.t values (1)")
-    assert await oldest_after_purge(server) == "binlog.000001"
+    assert await oldest_after_purge(server) == "mysql-bin-changelog.000001"
 
-    stream.confirm(offset_of("binlog.000002", 4))
+    stream.confirm(offset_of("mysql-bin-changelog.000002", 4))
     async with aclosing(stream.events(start, tables)) as events:
         await anext(events)
     server.start()
-    assert await oldest_after_purge(server) == "binlog.000002"
+    assert await oldest_after_purge(server) == "mysql-bin-changelog.000002"
     with pytest.raises(PositionLost, match="purged"):
         await anext(stream.events(start, tables))
 
     await stream.drop()
-    assert await oldest_after_purge(server) == "binlog.000004"
+    assert await oldest_after_purge(server) == "mysql-bin-changelog.000004"
 
 
 async def test_neither_a_hold_nor_a_position_counts_in_a_clone(server, stream):
     start, tables = await stream.create()
     restart_as_clone(server)
-    assert await oldest_after_purge(server) == "binlog.000002"
+    assert await oldest_after_purge(server) == "mysql-bin-changelog.000002"
     with pytest.raises(PositionLost, match="another volume"):
         await anext(stream_of(server, "vol-2").events(start, tables))
 
@@ -111,6 +111,6 @@ async def test_a_closed_binlog_is_kept_for_the_retention_period(server):
         with pytest.raises(pymysql.Error, match="1 to 2160"):
             run(master, RETAIN.format(0))
         assert run(master, RETAIN.format(2), "call mysql.rds_show_configuration")[0][1] == 2
-        assert await oldest_after_purge(server) == "binlog.000002"
+        assert await oldest_after_purge(server) == "mysql-bin-changelog.000002"
         run(master, RETAIN.format("null"))
-        assert await oldest_after_purge(server) == "binlog.000003"
+        assert await oldest_after_purge(server) == "mysql-bin-changelog.000003"

@@ -14,6 +14,7 @@ import pytest
 
 from boreal.concurrency.tasks import task_group
 from compute_node.engines.mysql.replication import conflicts
+from compute_node.engines.mysql.server import rds_objects
 from tests.integration.compute_node.mysql_replication.servers import as_admin, opted_out, replay
 from tests.support.prepared_mysql import run
 from tests.support.waiting import until, until_async
@@ -86,6 +87,31 @@ async def test_only_the_blocker_ends(
             run(blocker, "do 0")
         run(bystander, "do 0")
     run(backup, "do 0")
+
+
+@pytest.mark.usefixtures("backup")
+async def test_the_performance_schemas_setup_does_not_hide_a_blocker(server, replica, monkeypatch):
+    monkeypatch.setattr(conflicts, "MAX_WAIT_S", 3600.0)
+    as_admin(
+        replica,
+        "update performance_schema.setup_instruments set enabled = 'NO'",
+        "update performance_schema.setup_consumers set enabled = 'NO'",
+    )
+    with replica.connect(database="d") as blocker:
+        as_admin(replica, "update performance_schema.threads set instrumented = 'NO'")
+        run(blocker, "begin", "table orders")
+        await replay("alter table orders add k int", server, replica)
+        with pytest.raises(pymysql.OperationalError):
+            run(blocker, "do 0")
+
+
+async def test_rds_set_read_only_leaves_a_reader_read_only(server, replica):
+    with server.own_session() as agent:
+        await rds_objects.add_missing(agent)
+    await replay("insert t values (1)", server, replica)
+    with replica.connect() as session:
+        run(session, "call mysql.rds_set_read_only(0)")
+    assert as_admin(replica, "select @@super_read_only") == [(1,)]
 
 
 @pytest.mark.usefixtures("backup")

@@ -12,22 +12,18 @@ import time
 from dataclasses import fields, replace
 from types import SimpleNamespace
 
-import pymysql
 import pytest
 
 from boreal.concurrency.tasks import task_group
 from boreal.errors import ProcessFailed
 from compute_node.engines.mysql.reader import MAX_LAG_S, Reader
-from compute_node.engines.mysql.replication import conflicts
 from compute_node.engines.mysql.replication.follower import Source
 from compute_node.engines.mysql.shim import Counts
 from compute_node.storage.volume_client import VolumeClient
 from tests.integration.compute_node.mysql_replication.servers import (
     as_admin,
-    new_channel,
     purge_binlogs,
 )
-from tests.support.prepared_mysql import run
 from tests.support.waiting import TIMEOUT_S, until_async
 
 LSN = 100
@@ -123,20 +119,3 @@ async def test_it_takes_no_clients_and_may_lag_during_its_prewarm(reader, server
             reader._writer = None
         await until_async(lambda: reader.takes_clients, "the reader to admit clients")
         await tasks.end()
-
-
-async def test_without_lock_records_an_old_transaction_ends(reader, server, source, monkeypatch):
-    """This server has a writer's options, so it records as little as with performance_schema=0."""
-    monkeypatch.setattr(conflicts, "MAX_WAIT_S", 1)
-    new_channel(server)  # its guard answers the applier
-    with server.connect() as blocking, server.connect() as bystander:
-        run(blocking, "begin", "select * from d.t")
-        source.run("alter table d.t add m int")
-        announce(reader, source)
-        async with task_group() as tasks:
-            tasks.spawn(replicate(reader, server), "replication")
-            await until_async(lambda: reader.replayed == LSN, "the DDL to be applied")
-            await tasks.end()
-        with pytest.raises(pymysql.OperationalError):
-            run(blocking, "select 1")
-        assert run(bystander, "select m from d.t") == []

@@ -27,7 +27,17 @@ DIFFERENCES = {
     "the virtual tables of Do_THD_Impl": ("_ZTV17Fill_process_list", 6 * 8),
     "InnoDB's page size": ("srv_page_size", "table_cache_instances"),
     "the layout of CHARSET_INFO": ("my_charset_utf8mb4_bin", "my_charset_bin"),
-    "the layout of sys_var": ("_Z19intern_find_sys_varPKcm", HARMLESS),
+    "the layout of sys_var": (
+        (
+            "_ZN7sys_varC2EP13sys_var_chainPKcS3_ili16get_opt_arg_type20enum_mysql_show_typex"
+            "P8PolyLockNS_18binlog_status_enumEPFbPS_P3THDP7set_varEPFbS9_SB_13enum_var_typeES3_iS9_b"
+        ),
+        HARMLESS,
+    ),
+    "the layout of PFS_engine_table_share": (
+        "_ZN16PFS_engine_table23find_engine_table_shareEPKc",
+        HARMLESS,
+    ),
     "the layout of SYMBOL": ("_ZNK8Lex_hash15get_hash_symbolEPKcj", HARMLESS),
     "the layout of sql_statement_names": ("sql_statement_names", 149 * 16),
     "the layout of HA_CREATE_INFO": (

@@ -37,7 +37,8 @@ DENIED = {1044, 1142, 1227, 1370, 1290, 1238, 1465, 3630}
         "set persist_only innodb_doublewrite = on",
         "set sql_log_bin = 0",
         "set @@session.sql_log_bin = 0",
-        "set binlog_format = statement",
+        "set global binlog_format = statement",
+        "create definer = rdsadmin@localhost procedure p() do 0",
         "set gtid_next = 'anonymous'",
         "set global gtid_purged = '+aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa:1'",
         "reset binary logs and gtids",
@@ -204,14 +205,45 @@ def test_a_writer_adds_auroras_procedures_once(server, master):
     _add_missing(server)
     executed = run(master, f"{TOOL_COMMENT} select @@gtid_executed")
     run(master, "call mysql.rds_rotate_slow_log", "call mysql.rds_rotate_general_log")
+    run(master, "call mysql.rds_set_read_only(0)")
     _add_missing(server)
     assert run(master, f"{TOOL_COMMENT} select @@gtid_executed") == executed
 
 
-def test_the_name_rdsadmin_is_taken(server, master):
+def test_rdsadmin_has_all_privileges_and_no_user_gets_them(server, master):
+    accounts = "select host, account_locked, super_priv from mysql.user where user = 'rdsadmin'"
+    assert run(master, accounts) == [("localhost", "Y", "Y")]
+    with opted_out(server):
+        for statement in ("alter user {} account unlock", "grant {} to boreal", "drop user {}"):
+            with pytest.raises(pymysql.Error, match="SYSTEM_USER"):
+                run(master, statement.format("rdsadmin@localhost"))
+
+
+def test_an_older_volume_gets_rdsadmin_without_privileges(server, master):
+    """Its objects may already have that definer."""
+    with server.admin() as admin:
+        run(admin, "rename user rdsadmin@localhost to saved@localhost")
+        _add_missing(server)
+        held = run(master, "show grants for rdsadmin@localhost")
+        run(
+            admin,
+            "drop user rdsadmin@localhost",
+            "rename user saved@localhost to rdsadmin@localhost",
+        )
+    assert held == [("GRANT USAGE ON *.* TO `rdsadmin`@`localhost`",)]
+
+
+def test_rds_set_read_only_switches_writes_off_and_on(server, master):
     _add_missing(server)
-    accounts = "select host, account_locked from mysql.user where user = 'rdsadmin'"
-    assert run(master, accounts) == [("localhost", "Y")]
+    try:
+        assert run(master, "call mysql.rds_set_read_only(1)", "select @@read_only") == [(1,)]
+        with pytest.raises(pymysql.Error, match="read-only"):
+            run(master, "create table t (a int)")
+        with pytest.raises(pymysql.Error, match="can't be set to the value of '2'"):
+            run(master, "call mysql.rds_set_read_only(2)")
+    finally:
+        run(master, "call mysql.rds_set_read_only(0)")
+    assert run(master, "create table t (a int)", "select @@read_only") == [(0,)]
 
 
 def test_the_master_user_sets_anothers_password(server, master):

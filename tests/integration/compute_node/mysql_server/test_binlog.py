@@ -14,6 +14,7 @@ import pymysql
 import pytest
 from pymysql.constants import COMMAND
 
+from boreal.engines.mysql.binlog import base_name
 from boreal.engines.mysql.tool_comment import TOOL_COMMENT
 from boreal.model import like_aurora
 from compute_node.engines.mysql.server.user_settings import UserSettings
@@ -22,6 +23,7 @@ from tests.support.prepared_mysql import run
 _TRUST = "log_bin_trust_function_creators"
 _TRIGGER = "create trigger one before insert on t for each row set new.a = 1"
 _NON_BLOCKING = 1
+_COM_RESET_CONNECTION = 31
 
 
 @contextmanager
@@ -92,7 +94,7 @@ def defaults(server):
 
 @pytest.fixture(scope="class")
 def settings(server):
-    with _started(server, binlog_format="row") as settings:
+    with _started(server, binlog_format="row", performance_schema="1") as settings:
         yield settings
 
 
@@ -105,6 +107,19 @@ class TestWithoutBinlogFormat:
         assert run(master, question) == [(0, "ROW", "", "")]
         table = "select variable_value from performance_schema.global_variables"
         assert run(master, f"{table} where variable_name = 'gtid_executed'") == [("",)]
+
+    def test_the_performance_schema_is_off_for_clients_only(self, server, master):
+        threads = "select @@performance_schema, count(*) > 0 from performance_schema.threads"
+        for query in (threads, f"{threads} where thread_id = 1"):
+            assert run(master, query) == [(0, 0)]
+            assert run(master, f"{TOOL_COMMENT} {query}") == [(1, 1)]
+        with server.admin() as admin:
+            setup = "table performance_schema.setup_consumers"
+            before = run(admin, setup)
+            run(master, "update performance_schema.setup_consumers set enabled = 'YES'")
+            assert run(admin, setup) == before
+        assert _variables(master, "performance_schema") == ["OFF"]
+        assert run(master, "table performance_schema.global_status")
 
     def test_no_statement_or_client_finds_it(self, server, master):
         assert _error(master, "show binary logs") == 1381
@@ -145,7 +160,8 @@ class TestWithoutBinlogFormat:
         assert _error(master, f"SET @@GLOBAL.GTID_PURGED=/*!80000 '+'*/ '{gtids}'") == 1227
 
     def test_only_the_global_read_lock_is_denied(self, master):
-        assert _error(master, "flush /*!40101 local */ tables with read lock") == 1045
+        with pytest.raises(pymysql.Error, match=r"1045.*for user 'boreal'@'%' \(using password"):
+            run(master, "flush /*!40101 local */ tables with read lock")
         run(master, "create table t (a int)", "flush tables t with read lock", "unlock tables")
 
     def test_only_auroras_rdsadmin_is_protected(self, master):
@@ -154,8 +170,45 @@ class TestWithoutBinlogFormat:
         run(master, "create user rdsadmin", "drop user rdsadmin@'%'")
 
 
+def test_a_volume_keeps_the_name_that_its_binlog_began_with():
+    assert base_name(["ibdata1", "mysql.ibd"]) == "mysql-bin-changelog"
+    for former in ("binlog.index", "binlog.000007"):  # a purge replaces the index in two steps
+        assert base_name(["ibdata1", former]) == "binlog"
+
+
 @pytest.mark.usefixtures("settings")
 class TestWithRowFormat:
+    def test_a_performance_schema_that_is_on_lists_locks(self, master):
+        run(master, "create table t (a int)", "lock tables t write")
+        locks = "performance_schema.metadata_locks where object_name = 't'"
+        assert run(master, f"select @@performance_schema, count(*) from {locks}") == [(1, 1)]
+
+    def test_a_sessions_format_is_shown_and_rows_are_logged(self, server, master):
+        question = "select @@binlog_format, @@global.binlog_format"
+        run(master, "create table t (a text)", "create procedure p() set binlog_format = mixed")
+        ((file, position, *_),) = run(master, "show master status")
+        assert file.startswith("mysql-bin-changelog.")
+        for change, shown in (("set binlog_format = 1", "STATEMENT"), ("call p()", "MIXED")):
+            assert run(master, change, "insert t values (uuid()), ('a')", question) == [
+                (shown, "ROW")
+            ]
+            run(master, "delete from t")
+        events = run(master, f"show binlog events in '{file}' from {position}")
+        assert [each[2] for each in events if "_rows" in each[2]] == [
+            "Write_rows",
+            "Delete_rows",
+        ] * 2
+        run(master, "begin", "table t")
+        assert _error(master, "set binlog_format = row") == 1679
+        master._execute_command(_COM_RESET_CONNECTION, b"")
+        master._read_ok_packet()
+        assert run(master, question) == [("ROW", "ROW")]
+
+        run(master, "create user plain identified by 'pw'")
+        with server.connect("plain", "pw") as plain:
+            assert _error(plain, "set binlog_format = statement") == 1227
+        run(master, "drop user plain")
+
     def test_it_is_shown_without_gtids(self, server, master):
         assert run(master, "select @@log_bin, @@binlog_format, @@gtid_executed") == [(1, "ROW", "")]
         for statement in ("show binary logs", "show master status", "show binlog events"):

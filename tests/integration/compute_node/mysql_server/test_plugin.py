@@ -124,6 +124,17 @@ def test_the_table_is_found_however_it_is_written(master, statements):
     assert run(master, *statements) == NAMES
 
 
+def test_a_status_table_needs_no_schema_after_use(master):
+    for schema, table in (
+        ("mysql", "ro_replica_status"),
+        ("INFORMATION_SCHEMA", "replica_host_status"),
+    ):
+        assert run(master, f"use {schema}", f"select {table}.server_id from {table}") == NAMES
+        assert run(master, f"select s.server_id from (select 1) one, `{table}` s") == NAMES
+        run(master, "use app", f"create table {table} as select 1 as own")
+        assert run(master, f"select own from {table}") == [(1,)]
+
+
 def test_ro_replica_status_has_the_same_rows(master):
     columns = "server_id, session_id, durable_lsn, is_current"
     own = run(master, f"select {columns}, replica_lag_in_msec from mysql.ro_replica_status")

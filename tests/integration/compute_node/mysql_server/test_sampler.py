@@ -7,6 +7,7 @@ from contextlib import ExitStack, asynccontextmanager
 import pymysql
 import pytest
 
+from boreal.engines.mysql.tool_comment import TOOL_COMMENT
 from compute_node.config import MASTER
 from compute_node.engines.mysql.server.sampler import sampling
 from compute_node.engines.mysql.server.user_settings import UserSettings
@@ -17,7 +18,8 @@ from tests.support.prepared_mysql import run
 SLEEP = "wait/synch/cond/sql/Item_func_sleep::cond"
 ROW_LOCK = "wait/synch/cond/innodb/row_lock_wait"
 METADATA_LOCK = "wait/synch/cond/sql/MDL_context::COND_wait_status"
-_ENABLED = """select name from performance_schema.setup_instruments where enabled = 'YES'
+_ENABLED = f"""{TOOL_COMMENT}
+    select name from performance_schema.setup_instruments where enabled = 'YES'
     union all select name from performance_schema.setup_consumers where enabled = 'YES'"""
 
 
@@ -174,7 +176,6 @@ async def test_a_users_parameter_is_respected(server, running, value):
             assert run(master, _ENABLED) == before
     finally:
         server.start()
-    is_on = value == "1"
-    assert (("events_statements_history",) in before) == is_on
-    assert bool(message.statistics.statements) == is_on
-    assert ("performance_schema is 0" in message.limitation) != is_on
+    assert (("events_statements_history",) in before) == (value == "1")
+    assert message.statistics.statements
+    assert not message.limitation

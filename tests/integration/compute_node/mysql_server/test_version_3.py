@@ -115,6 +115,30 @@ class TestVersion3:
         with pytest.raises(pymysql.ProgrammingError, match="syntax"):
             run(master, f"{removed.rstrip(';')} now")
 
+    def test_the_greeting_proposes_the_native_password(self, server, master):
+        assert master._auth_plugin_name == "mysql_native_password"
+        run(master, "create user modern identified with caching_sha2_password by 'pw'")
+        for _ in ("full", "cached"):
+            server.connect("modern", "pw").close()
+        run(master, "drop user modern")
+
+    @pytest.mark.parametrize("prepared", [False, True])
+    def test_each_line_of_show_grants_runs_again(self, master, prepared):
+        def lines(account):
+            show = f"show grants for {account}"
+            statements = (f"prepare s from '{show}'", "execute s") if prepared else (show,)
+            return [line.replace(account, "copy") for (line,) in run(master, *statements)]
+
+        run(master, "create role copy", "create database SYS")
+        try:
+            run(master, *(original := lines("rds_superuser_role")))
+            assert lines("copy") == original
+            assert "SET_USER_ID" in original[1]
+            run(master, "revoke insert on SYS.* from copy")
+            assert lines("copy")[-1] == "REVOKE INSERT ON `SYS`.* FROM `copy`@`%`"
+        finally:
+            run(master, "drop role copy", "drop database SYS")
+
     def test_set_user_id_stands_for_its_two_successors(self, master):
         held = "select priv from mysql.global_grants where user = 'deployer' order by 1"
         run(master, "create user deployer", "grant process, set_user_id on *.* to deployer;")
@@ -262,5 +286,5 @@ class TestVersion3:
         accounts = Accounts(grants=["GRANT FLUSH_PRIVILEGES ON *.* TO imported"])
         with target_session(target_of(server)) as session:
             accounts.grant(session, Silent())
-        assert "FLUSH_PRIVILEGES" in str(run(master, "show grants for imported"))
+        assert "FLUSH_PRIVILEGES" in str(run(master, f"{TOOL_COMMENT} show grants for imported"))
         run(master, "drop user imported")

@@ -126,7 +126,7 @@ def test_what_cannot_be_decoded_is_copied_again(events):
 def test_a_damaged_or_missing_event_loses_the_position():
     rotate, gtid, described, rows = dump(table_map(), insert())
     for packets in ([rotate, gtid, rows], [rotate, gtid, described, rows[:-5] + b"!" + rows[-4:]]):
-        with pytest.raises(PositionLost, match=r"binlog\.000007"):
+        with pytest.raises(PositionLost, match="binlog number 7 "):
             decoded(packets)
 
 
@@ -148,7 +148,10 @@ def test_mutated_events_raise_nothing_else(rounds):
 def test_offsets_are_ordered_across_binlogs():
     early, late = offset_of("binlog.999999", 5 * 2**30), offset_of("binlog.1000000", 4)
     assert early < late
-    assert [binlog_of(early), binlog_of(late)] == ["binlog.999999", "binlog.1000000"]
+    assert [binlog_of(each, "binlog") for each in (early, late)] == [
+        "binlog.999999",
+        "binlog.1000000",
+    ]
 
 
 def test_messages_are_found_however_they_arrive():
