@@ -25,7 +25,7 @@ from aws_api.engines.no_effect import RDS_NAMES, setting_name
 from aws_api.wire.errors import AwsError
 from boreal.client.mysql_connection import MysqlConnection
 from boreal.engines import MYSQL
-from boreal.engines.mysql import settings
+from boreal.engines.mysql import password_hash, settings
 from boreal.engines.mysql.defaults import defaults_of
 from boreal.engines.mysql.parameters import PARAMETERS
 from boreal.errors import Failed
@@ -35,6 +35,12 @@ from boreal.names import MASTER_USER
 _DATABASE: Final = re.compile(r"[A-Za-z]\w{0,63}", re.ASCII)
 _SYSTEM_SCHEMAS: Final = ("mysql", "sys", "information_schema", "performance_schema")
 _ANY_HOST: Final = "%"
+_IS_STATIC_ON_AURORA: Final = {
+    **dict.fromkeys(("explicit_defaults_for_timestamp", "innodb_file_per_table"), True),
+    **dict.fromkeys(("innodb_ft_server_stopword_table", "innodb_ft_user_stopword_table"), False),
+    "innodb_monitor_enable": False,
+}
+"""The parameters whose ApplyType on Aurora is not when Boreal applies them."""
 
 
 class MysqlParameters:
@@ -53,7 +59,7 @@ class MysqlParameters:
                 data_type=each.kind,
                 allowed=each.allowed,
                 default=each.default,
-                is_static=each.is_static,
+                is_static=_IS_STATIC_ON_AURORA.get(name, each.is_static),
                 is_modifiable=True,
             )
             for name, each in sorted(PARAMETERS.items())
@@ -107,12 +113,22 @@ def _apply(login: Login, user: MasterUser) -> None:
         if user.name != MASTER_USER:
             _create_account(cursor, account)
         if user.password:
-            # A retry, a clone and a backtrack set a password that the account has had before.
-            cursor.execute(
-                "alter user %s@%s identified by %s "
-                "password history 0 password reuse interval 0 day",
-                (*account, user.password),
-            )
+            _set_password(cursor, user)
+
+
+def _set_password(cursor: Cursor, user: MasterUser) -> None:
+    """Set the master user's password, also if it breaks the cluster's rules for passwords."""
+    # A retry, a clone and a backtrack set a password that the account has had before.
+    change = "ALTER USER %s IDENTIFIED BY %s PASSWORD HISTORY 0 PASSWORD REUSE INTERVAL 0 DAY"
+    try:
+        cursor.execute(change, (user.name, user.password))
+    except pymysql.DatabaseError as error:
+        if error.args[0] != password_hash.REJECTED_BY_RULES:
+            raise
+        cursor.execute(password_hash.PLUGIN_OF_ACCOUNT, (user.name,))
+        ((plugin,),) = cursor.fetchall()
+        change, hashed = password_hash.as_hash(change, plugin, user.password)
+        cursor.execute(change, (user.name, hashed))
 
 
 def _create_account(cursor: Cursor, account: tuple[str, str]) -> None:
@@ -142,6 +158,7 @@ ENGINE: Final = Engine(
             # As on Aurora. After a start, caching_sha2_password needs TLS or a driver's option.
             settings={"authentication_policy": "*:mysql_native_password"},
             defaults=defaults_of(aurora_versions.VERSION_3[-1]),
+            static=("ssl_cipher", "tls_version"),
         ),
         Family(
             runs="MySQL 8.4",

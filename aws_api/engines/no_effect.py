@@ -1,9 +1,9 @@
 """Parameters that groups accept without effect: Boreal fixes their value, or only Aurora has what
 they tune. Pure.
 
-A group stores them, so that one written for AWS works. PostgreSQL shows their values
-(extension/aurora_parameters.c); MySQL never gets them. One that would restrict access or record an
-audit trail takes only the value that does neither.
+A group stores them, so that one written for AWS works. PostgreSQL gets those that it can show
+(extension/aurora_parameters.c); MySQL never gets them. One that would restrict access takes only
+the values that do not.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
+from aws_api.engines import stored_only
 from aws_api.engines.interface import Parameter
 from boreal.engines import MYSQL, POSTGRES
 from boreal.engines.formulas import is_formula
@@ -19,17 +20,14 @@ from boreal.engines.mysql.settings import reason_for
 from boreal.engines.postgres.settings import PLANNER_FEATURES
 from boreal.errors import BadUsage
 
-_RANGE: Final = re.compile(r"([0-9]+)-([0-9]+)")
+_RANGE: Final = re.compile(r"(-?[0-9]+)-([0-9]+)")
 _INT_MAX: Final = 2**31 - 1
 _LOG_LEVELS: Final = "debug5,debug4,debug3,debug2,debug1,info,notice,error,log,fatal,panic"
 _FLAGS: Final = {"off": "0", "false": "0", "on": "1", "true": "1"}
 
 FIXED_IN_MYSQL: Final = {
-    **dict.fromkeys(("sync_binlog", "binlog_order_commits"), "1"),
-    **dict.fromkeys(("default_storage_engine", "default_tmp_storage_engine"), "InnoDB"),
-    "binlog_row_image": "FULL",
-    "binlog_transaction_compression": "0",
-    "completion_type": "NO_CHAIN",
+    "sync_binlog": "1",
+    "default_storage_engine": "InnoDB",
     "replica_skip_errors": "OFF",
 }
 """The MySQL settings whose values Boreal fixes on a writer, under RDS's names. A parameter group
@@ -44,26 +42,26 @@ _TUNING_IN_MYSQL: Final = {
     """ keep_files_on_create low_priority_updates myisam_use_mmap replica_preserve_commit_order
         replica_sql_verify_checksum"""
     # Removed from MySQL 8.4
-    """ character-set-client-handshake skip-character-set-client-handshake old-style-user-limits
-        safe-user-create timed_mutexes""",
+    """
+        timed_mutexes""",
     # Aurora's own features and storage
     f",0-{2**64 - 1}": """aurora_binlog_replication_sec_index_parallel_workers
         aurora_fwd_writer_idle_timeout aurora_fwd_writer_max_connections_pct
         aurora_jemalloc_dirty_decay_ms aurora_mask_password_hashes_type host_cache_size
         innodb_adaptive_max_sleep_delay innodb_aurora_max_partitions_for_range
-        innodb_autoextend_increment innodb_commit_concurrency
+        innodb_autoextend_increment
         innodb_compression_failure_threshold_pct innodb_compression_level
         innodb_compression_pad_pct_max innodb_concurrency_tickets innodb_lru_scan_depth
-        innodb_open_files innodb_read_ahead_threshold innodb_rollback_segments
+        innodb_read_ahead_threshold innodb_rollback_segments
         innodb_thread_sleep_delay"""
     # MyISAM
-    """ bulk_insert_buffer_size flush_time ft_max_word_len ft_min_word_len ft_query_expansion_limit
+    """ bulk_insert_buffer_size flush_time
         key_buffer_size key_cache_age_threshold key_cache_block_size key_cache_division_limit
         max_binlog_stmt_cache_size myisam_data_pointer_size myisam_max_sort_file_size
-        myisam_mmap_size myisam_sort_buffer_size preload_buffer_size"""
+        myisam_sort_buffer_size preload_buffer_size"""
     # Replication from an outside source, and the binlog's internals
     """ binlog_transaction_compression_level_zstd binlog_transaction_dependency_history_size
-        innodb_replication_delay relay-log-space-limit replica_checkpoint_group
+        innodb_replication_delay replica_checkpoint_group
         replica_checkpoint_period replica_parallel_workers replica_pending_jobs_size_max
         replica_transaction_retries rpl_read_size sync_master_info sync_relay_log_info
         sync_source_info"""
@@ -72,13 +70,13 @@ _TUNING_IN_MYSQL: Final = {
         max_delayed_threads max_insert_delayed_threads query_prealloc_size
         transaction_prealloc_size""",
     # Any text. The audit log's filters do nothing while server_audit_logging is 0.
-    "": """aurora_oom_response concurrent_insert delay_key_write ft_stopword_file
+    "": """aurora_oom_response concurrent_insert delay_key_write
         myisam_stats_method server_audit_events server_audit_excl_users server_audit_incl_users""",
     ",CRC32,NONE": "binlog_checksum",
     ",COMMIT_ORDER,WRITESET,WRITESET_SESSION": "binlog_transaction_dependency_tracking",
     ",DATABASE,LOGICAL_CLOCK": "replica_parallel_type",
     "1,0,2": "innodb_flush_log_at_trx_commit",  # every commit is durable
-    "0": "aurora_enable_validate_password_component server_audit_logs_upload",
+    "0": "server_audit_logs_upload",
 }
 """The names of MySQL parameters that have no effect in Boreal, grouped by their allowed values in
 the form that `_table` takes.
@@ -111,6 +109,17 @@ def _table(*rows: tuple[str, str], is_static: bool = True) -> dict[str, Paramete
     }
 
 
+def _stored(dynamic: Mapping[str, str], static: Mapping[str, str]) -> dict[str, Parameter]:
+    """Build parameters from their names, which are grouped by their allowed values."""
+
+    def rows(groups: Mapping[str, str]) -> list[tuple[str, str]]:
+        return [(name, allowed) for allowed, names in groups.items() for name in names.split()]
+
+    return _table(*rows(dynamic), is_static=False) | _table(*rows(static))
+
+
+STORED_IN_POSTGRES: Final = _stored(stored_only.POSTGRES_DYNAMIC, stored_only.POSTGRES_STATIC)
+"""The parameters without effect that Boreal's extension does not define."""
 PARAMETERS: Final[Mapping[str, Mapping[str, Parameter]]] = {
     POSTGRES: _table(
         ("aurora.enhanced_logical_replication", "0,1"),
@@ -120,6 +129,7 @@ PARAMETERS: Final[Mapping[str, Mapping[str, Parameter]]] = {
         ("apg_plan_mgmt.max_databases", f"10,10-{_INT_MAX}"),
         ("apg_plan_mgmt.max_plans", f"10000,10-{_INT_MAX}"),
         ("apg_plan_mgmt.plan_retention_period", f"32,1-{_INT_MAX}"),
+        ("rds.logical_wal_cache", f"2048,0-{_INT_MAX}"),
         ("rds.pg_stat_ramdisk_size", "0,0-1024"),
         ("rds.rds_superuser_reserved_connections", "2,0-8388607"),
         ("rds.babelfish_status", "off"),
@@ -131,15 +141,14 @@ PARAMETERS: Final[Mapping[str, Mapping[str, Parameter]]] = {
         ("apg_plan_mgmt.unapproved_plan_execution_threshold", f"0,0-{_INT_MAX}"),
         ("apg_plan_mgmt.use_plan_baselines", "0,1"),
         ("aurora_compute_plan_id", "0,1"),
-        ("rds.accepted_password_auth_method", "scram,md5+scram"),  # only SCRAM is ever accepted
         ("rds.adaptive_autovacuum", "1,0"),
         ("rds.enable_memory_management", "1,0"),
         ("rds.force_admin_logging_level", f"disabled,warning,{_LOG_LEVELS}"),
         ("rds.force_autovacuum_logging_level", f"warning,disabled,{_LOG_LEVELS}"),
         ("rds.log_retention_period", "4320,1440-10080"),
-        ("rds.logical_wal_cache", f"2048,0-{_INT_MAX}"),
         is_static=False,
-    ),
+    )
+    | STORED_IN_POSTGRES,
     MYSQL: _table(*FIXED_IN_MYSQL.items())
     | _table(
         ("aurora_binlog_read_buffer_size", "5242880,8192-536870912"),
@@ -155,7 +164,8 @@ PARAMETERS: Final[Mapping[str, Mapping[str, Parameter]]] = {
         ("server_audit_logging", "0"),
         *((name, allowed) for allowed, names in _TUNING_IN_MYSQL.items() for name in names.split()),
         is_static=False,
-    ),
+    )
+    | _stored(stored_only.MYSQL_DYNAMIC, stored_only.MYSQL_STATIC),
 }
 """The parameters that are accepted but have no effect, by the engine's name in the catalog."""
 
@@ -175,7 +185,12 @@ def setting_name(parameter: str) -> str:
 
 
 def reaches_server(name: str) -> bool:
-    """Whether a group's parameter is passed on to its clusters as a server setting."""
+    """Whether a group's parameter is passed on to its clusters as a server setting.
+
+    PostgreSQL takes any name with a dot. So a build that has such a parameter's library applies it.
+    """
+    if name in STORED_IN_POSTGRES:
+        return "." in name and not name.startswith("postgis.")  # GDAL's drivers can read files
     return name not in PARAMETERS[MYSQL]
 
 
@@ -188,7 +203,7 @@ def check(engine: str, chosen: Mapping[str, str]) -> dict[str, str]:
         allowed, value = PARAMETERS[engine][name].allowed, chosen[name].lower()
         if bounds := _RANGE.fullmatch(allowed):
             least, most = map(int, bounds.groups())
-            is_within = re.fullmatch(r"[0-9]{1,20}", value) and least <= int(value) <= most
+            is_within = re.fullmatch(r"-?[0-9]{1,20}", value) and least <= int(value) <= most
             if not (is_within or (engine == MYSQL and is_formula(value))):
                 raise BadUsage(f"{name} is an integer from {least} to {most}")
         elif allowed and not {value, _FLAGS.get(value)} & {*allowed.lower().split(",")}:

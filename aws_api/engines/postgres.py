@@ -11,7 +11,7 @@ from typing import Final
 from aws_api.engines.interface import Engine, Family, Parameter
 from aws_api.engines.postgres_master_user import apply_master_user
 from boreal.engines import POSTGRES, majors
-from boreal.engines.postgres import settings
+from boreal.engines.postgres import settings, tls_settings
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.engines.postgres.build_choices import default_source
 from boreal.engines.postgres.defaults import PREWARM, defaults_of
@@ -41,6 +41,8 @@ _OF_THE_EXTENSION: Final = {
         (settings.LOGICAL_REPLICATION, "postmaster", "0", "Enables logical decoding."),
         (like_aurora.SETTING, "sighup", "1", "With 0, what Aurora refuses is only logged."),
         (settings.RESTRICT_PASSWORDS, "postmaster", "0", "Only rds_password may set passwords."),
+        (settings.IAM_FOR_REPLICATION, "sighup", "0", "Lets replication log in with a token."),
+        (settings.LOGIN_METHODS, "sighup", "md5+scram", "With scram, MD5 passwords fail."),
         ("rds.allowed_extensions", "sighup", "*", "Lists the extensions that users may create."),
         ("rds.allowed_delegated_extensions", "superuser", "", "Those for rds_extension's members."),
         ("rds.delegated_extension_allow_drop_cascade", "superuser", "0", "Lets them drop CASCADE."),
@@ -56,6 +58,13 @@ _PER_INSTANCE: Final = (
     *("io_max_concurrency", "transaction_read_only"),
 )
 """The settings for which a group shows no default: each instance or session computes its value."""
+_USUAL_LIBRARIES: Final = ("pg_cron", "pg_hint_plan", "pg_partman_bgw", "pgaudit")
+"""The libraries whose parameters a group has even if it does not preload them. Another group of the
+cluster may do that, or a later call.
+"""
+_STATIC_ON_AURORA: Final = ("cron.log_run", "cron.log_statement")
+_ONLY_RAISED: Final = {*settings.LEAST, "max_prepared_transactions"} - {"max_connections"}
+_KEPT_HIGHER: Final = " A value below what the cluster has had changes nothing."
 _RPO: Final = Setting(
     name=RPO_SETTING,
     value="-1",
@@ -103,9 +112,13 @@ class PostgresParameters:
     def check(self, stored: Mapping[str, str], chosen: Mapping[str, str]) -> None:
         """Raise BadUsage if a group with the `stored` values cannot take the `chosen` ones.
 
-        Of the stored values only the preloaded libraries count: a bad one must not block a change.
+        Of the stored values only the preloaded libraries and those for TLS count: a bad one must
+        not block a change.
         """
-        values = {**_libraries(stored), **chosen}
+        tls = {name: value for name, value in stored.items() if name in tls_settings.NAMES}
+        values = {**tls, **chosen, **self._libraries({**stored, **chosen})}
+        if re.fullmatch(r"[0-9]{6,9}", values.get(settings.BUFFERS, "")):
+            del values[settings.BUFFERS]  # only an instance knows whether its class has room
         settings.check(self._binaries(), values)
         if unknown := sorted(chosen.keys() - self._known(values).keys()):
             raise BadUsage(f"{unknown[0]} cannot be changed: PostgreSQL has no such setting.")
@@ -121,7 +134,11 @@ class PostgresParameters:
             **defaults_of(self.major, values),
             settings.PRELOADED: ",".join(settings.preloaded(self._binaries(), "")),
         }
-        return [_parameter(known[name], defaults) for name in sorted(known)]
+        listed = {name: _parameter(known[name], defaults) for name in sorted(known)}
+        if lacking := settings.left_out(self._binaries(), values.get(settings.PRELOADED, "")):
+            note = f"Libraries to preload. These change nothing here: {', '.join(lacking)}."
+            listed[settings.PRELOADED] = replace(listed[settings.PRELOADED], description=note)
+        return list(listed.values())
 
     def _binaries(self) -> PostgresBinaries:
         chosen = default_source(self.engine_dir, self.major)
@@ -132,23 +149,24 @@ class PostgresParameters:
         preloads.
         """
         try:
-            return {**settings.check(self._binaries(), _libraries(values)), **_OF_BOREAL}
+            return {**settings.check(self._binaries(), self._libraries(values)), **_OF_BOREAL}
         except BadUsage:  # `check` reports a bad library
             return {**settings.catalog(self._binaries()), **_OF_BOREAL}
 
-
-def _libraries(values: Mapping[str, str]) -> dict[str, str]:
-    return {name: value for name, value in values.items() if name == settings.PRELOADED}
+    def _libraries(self, values: Mapping[str, str]) -> dict[str, str]:
+        """The setting that preloads a group's libraries, and the usual ones that the build has."""
+        usual = filter(self._binaries().has_library, _USUAL_LIBRARIES)
+        return {settings.PRELOADED: ",".join((values.get(settings.PRELOADED, ""), *usual))}
 
 
 def _parameter(setting: Setting, defaults: Mapping[str, str]) -> Parameter:
     return Parameter(
         name=setting.name,
-        description=setting.description,
+        description=setting.description + _KEPT_HIGHER * (setting.name in _ONLY_RAISED),
         data_type=_DATA_TYPES.get(setting.kind, setting.kind),
         allowed=setting.allowed,
         default=defaults.get(setting.name, setting.default),
-        is_static=setting.is_static,
+        is_static=setting.is_static or setting.name in _STATIC_ON_AURORA,
         is_modifiable=setting.context != "internal" and settings.refusal(setting.name) is None,
     )
 

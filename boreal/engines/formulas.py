@@ -43,7 +43,11 @@ def evaluate(formula: str, *, memory_bytes: int, cpus: int, rounds_log: bool = F
     max_connections implies.
     """
     functions = {**_FUNCTIONS, "log": _rounded_log} if rounds_log else _FUNCTIONS
-    variables = {"dbinstanceclassmemory": memory_bytes, "dbinstancevcpu": cpus}
+    variables = {
+        "dbinstanceclassmemory": memory_bytes,
+        "dbinstancevcpu": cpus,
+        "allocatedstorage": 2 * memory_bytes,  # an Aurora instance's local storage
+    }
     try:
         return math.trunc(_value(_parse(formula), variables, functions))
     except SyntaxError, ValueError, TypeError, LookupError, ArithmeticError:

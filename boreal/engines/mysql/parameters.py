@@ -11,6 +11,7 @@ from types import MappingProxyType
 from typing import Final, Literal
 
 from boreal.engines.mysql import system_time_zone, tuning
+from boreal.engines.tls_ciphers import TLS_13_SUITES
 from boreal.model import like_aurora
 from boreal.model.capacity import DEFAULT_SCALE_DOWN_S, MAX_SCALE_DOWN_S, SCALE_DOWN_SETTING
 from boreal.model.eviction import EVICTION_SETTING, MAX_EVICTION_MIB
@@ -50,6 +51,8 @@ class Parameter:
     description: str
     bounds: tuple[int, int] = (0, 0)
     """The minimum and the maximum of a numeric setting, both allowed."""
+    wider_bounds: tuple[int, int] | None = None
+    """The numbers that are accepted as on Aurora, and are then moved into `bounds`."""
     choices: tuple[str, ...] = ()
     """The allowed values of a string or a list. Without any, only the server can check a value."""
     is_static: bool = False
@@ -63,7 +66,7 @@ class Parameter:
     def allowed(self) -> str:
         """The allowed values, in the notation of RDS's AllowedValues."""
         if self.kind in {"integer", "float"}:
-            return f"{self.bounds[0]}-{self.bounds[1]}"
+            return "-".join(map(str, self.wider_bounds or self.bounds))
         return "0,1" if self.kind == "boolean" else ",".join(self.choices)
 
 
@@ -126,6 +129,13 @@ _CONNECTIONS = (
     _number("net_read_timeout", 30, 1, _YEAR_S, "Seconds to wait for more of a request."),
     _number("net_write_timeout", 60, 1, _YEAR_S, "Seconds to wait for a client to read."),
     _flag("require_secure_transport", 0, "Refuses connections without TLS."),
+    replace(
+        _text("tls_version", "TLSv1.2,TLSv1.3", "TLSv1.2 TLSv1.3 TLSv1 TLSv1.1", "TLS versions."),
+        kind="list",
+    ),
+    _text("ssl_cipher", "", "", "The ciphers of TLS 1.2."),
+    replace(_text("tls_ciphersuites", "", " ".join(TLS_13_SUITES), "Those of 1.3."), kind="list"),
+    _text("mandatory_roles", "", "", "Roles that every account has."),
     _flag("read_only", 0, "Refuses all users' writes, and runs no scheduled events."),
     _flag("local_infile", 1, "Allows LOAD DATA LOCAL."),
     _flag("activate_all_roles_on_login", 0, "Activates all of an account's roles at login."),
@@ -242,9 +252,6 @@ _STATIC = (
     _number("thread_stack", _MIB, _MIB, 16 * _MIB, "Bytes of each thread's stack."),
     _flag("performance_schema", 0, "Fills the tables of performance_schema and sys."),
     _text(system_time_zone.SETTING, system_time_zone.DEFAULT, "", "Name of the time zone SYSTEM."),
-    replace(
-        _text("tls_version", "TLSv1.2,TLSv1.3", "TLSv1.2 TLSv1.3", "TLS versions."), kind="list"
-    ),
     _flag("lower_case_table_names", 0, "Table names ignore case. Fixed at a cluster's creation."),
     _flag("skip_show_database", 0, "SHOW DATABASES needs the privilege of that name."),
 )
@@ -287,8 +294,20 @@ that readers need.
 A dynamic setting NAME is set in the plugin's variable `aurora_NAME`, where NAME is without its own
 prefix `aurora_` or `boreal.`.
 """
+PASSWORD_RULES: Final = _of_rows(tuning.VALIDATION, is_static=False, is_variable=False)
+"""The settings of the component validate_password, which only a writer applies."""
 
-PARAMETERS: Final[Mapping[str, Parameter]] = MappingProxyType(
+
+def _widened(parameters: Mapping[str, Parameter]) -> Mapping[str, Parameter]:
+    """The parameters, with the wider bounds that Aurora has for some."""
+    widened = dict(parameters)
+    for bounds, names in tuning.WIDER_ON_AURORA.items():
+        low, high = map(_bound, bounds.split(".."))
+        widened |= {x: replace(parameters[x], wider_bounds=(low, high)) for x in names.split()}
+    return MappingProxyType(widened)
+
+
+PARAMETERS: Final = _widened(
     {each.name: each for each in (*_CONNECTIONS, *_SQL, *_OPTIMIZER_AND_MEMORY, *_INNODB, *_LOGS)}
     | {each.name: replace(each, is_static=True) for each in _STATIC}
     | _of_rows(tuning.DYNAMIC, is_static=False)
@@ -296,6 +315,7 @@ PARAMETERS: Final[Mapping[str, Parameter]] = MappingProxyType(
     | _of_rows(
         tuning.STATIC_OPTIONS + tuning.PERFORMANCE_SCHEMA_OPTIONS, is_static=True, is_variable=False
     )
+    | PASSWORD_RULES
     | OF_THE_AGENT
     | OF_THE_PLUGIN
 )

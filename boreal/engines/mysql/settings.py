@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
-from boreal.engines import formulas
+from boreal.engines import formulas, tls_ciphers
 from boreal.engines.mysql import system_time_zone
 from boreal.engines.mysql.parameters import PARAMETERS, Parameter
 from boreal.errors import BadUsage
@@ -25,6 +25,8 @@ _MAX_CHARACTERS: Final = 8192
 _TYPICAL_SIZE: Final = Size(cpus=2, memory_mib=16_384)
 """The instance size (db.r6g.large) with which formulas are checked when there is no instance."""
 _BOOLEANS: Final = {"0": 0, "off": 0, "false": 0, "1": 1, "on": 1, "true": 1}
+_IF_REPLICA: Final = ("{TrueIfReplica}", "{TrueIfClusterReplica}")
+"""RDS's values of read_only that are true only on replicas, which are read-only here anyway."""
 _INTEGER: Final = re.compile(r"(-?\d{1,20})([kmg]?)", re.ASCII | re.IGNORECASE)
 _UNITS: Final = {"": 1, "k": 2**10, "m": 2**20, "g": 2**30}
 _FLOAT: Final = re.compile(r"\d{1,20}(\.\d{0,20})?|\.\d{1,20}", re.ASCII)
@@ -42,11 +44,10 @@ _REASONS: Final = (
     (r"max_binlog_cache_size", "a start must read a transaction's binlog, so it is always 4 GiB"),
     (r"completion_type", "a COMMIT in the binlog or of Boreal's own sessions must only commit"),
     (
-        r"innodb_ft_(aux|server_stopword|user_stopword)_table",
+        r"innodb_ft_aux_table",
         "it names a table, which an instance may not have yet when it applies the setting",
     ),
     (r"innodb_monitor_.*", "Boreal's metrics are computed from InnoDB's counters"),
-    (r"mandatory_roles", "Boreal's own accounts would get the roles too"),
     (r"query_cache_.*|tx_isolation", "only version 2 of Aurora MySQL has it"),
     (
         r"sync_binlog|(sql_)?log_bin.*|innodb_flush_log_at_.*|max_binlog_.*",
@@ -77,7 +78,17 @@ _REASONS: Final = (
     (r"aurora_.*", "it controls a feature that only Aurora has"),
 )
 """Patterns of the names of refused settings, each with a specific reason for the error message."""
-_AGENT_PARSERS: Final[Mapping[str, Callable[[str], int]]] = {
+
+
+def _tls_12_ciphers(text: str) -> str:
+    ciphers = tls_ciphers.for_ecdsa("ssl_cipher", text, has_cbc=False) if text else ""
+    if ciphers.endswith(tls_ciphers.TLS_13_SUITES):
+        raise BadUsage("ssl_cipher is for TLS 1.2. List the suites of 1.3 in tls_ciphersuites")
+    return ciphers
+
+
+_PARSERS: Final[Mapping[str, Callable[[str], Value]]] = {
+    "ssl_cipher": _tls_12_ciphers,
     RPO_SETTING: lambda text: parse_rpo(text) or -1,
     SCALE_DOWN_SETTING: parse_scale_down,
     EVICTION_SETTING: parse_eviction_limit,
@@ -127,15 +138,15 @@ def value_of(name: str, text: str, size: Size) -> Value:
         raise BadUsage(
             f"the value of {name} must be one line of at most {_MAX_CHARACTERS} characters"
         )
-    if name in _AGENT_PARSERS:
-        return _AGENT_PARSERS[name](text)
+    if name in _PARSERS:
+        return _PARSERS[name](text)
     if name == system_time_zone.SETTING and not system_time_zone.is_known(text):
         raise BadUsage(f"{name} cannot be {text[:100]!r}: give a name from tzdata, like Asia/Tokyo")
     parameter = PARAMETERS[name]
     value: Value | None
     match parameter.kind:
         case "boolean":
-            value = _BOOLEANS.get(text.lower())
+            value = _BOOLEANS.get("0" if text in _IF_REPLICA else text.lower())
         case "integer" | "float":
             value = _number(parameter, text, size)
         case "string":
@@ -165,7 +176,8 @@ def _number(parameter: Parameter, text: str, size: Size) -> int | float | None:
         number = int(found[1]) * _UNITS[found[2].lower()]
     else:
         return None
-    return number if low <= number <= high else None
+    least, most = parameter.wider_bounds or parameter.bounds
+    return min(max(number, low), high) if least <= number <= most else None
 
 
 def _choice(parameter: Parameter, text: str) -> str | None:
@@ -173,7 +185,11 @@ def _choice(parameter: Parameter, text: str) -> str | None:
 
 
 def _list(parameter: Parameter, text: str) -> str | None:
-    if parameter.name == "sql_mode" and text in {"", "0"}:  # RDS writes the empty list as 0
+    # RDS writes the empty sql_mode as 0.
+    if (parameter.name, text) in {("sql_mode", ""), ("sql_mode", "0"), ("tls_ciphersuites", "")}:
         return ""
     words = [_choice(parameter, word.strip()) for word in text.split(",")]
-    return None if None in words else ",".join(filter(None, words))
+    if parameter.name == "tls_version":  # version 3 takes older ones, which MySQL 8.4 lacks
+        words = ["TLSv1.2" if each in {"TLSv1", "TLSv1.1"} else each for each in words]
+    separator = ":" if parameter.name == "tls_ciphersuites" else ","
+    return None if None in words else separator.join(dict.fromkeys(filter(None, words)))

@@ -19,9 +19,11 @@ character_set_connection utf8mb4 charset Of literals, unless the client names on
 character_set_database utf8mb4 charset Of a session without a database.
 character_set_filesystem binary charset Of file names in statements.
 character_set_results utf8mb4 charset Of results, unless the client names one.
+check_proxy_users 0 flag Maps logins to proxied users for plugins that ask for it.
 collation_connection utf8mb4_0900_ai_ci text Of literals, unless the client names one.
 end_markers_in_json 0 flag Repeats keys at closing brackets in the optimizer's JSON.
 explain_format TRADITIONAL TRADITIONAL,TREE,JSON Default format of EXPLAIN.
+generated_random_password_length 20 5..255 Characters of a RANDOM PASSWORD.
 histogram_generation_max_mem_size 20000000 1000000..max Bytes for building a histogram.
 innodb_cmp_per_index_enabled 0 flag Collects compression statistics for each index.
 innodb_ft_num_word_optimize 2000 1000..10000 Words that one OPTIMIZE TABLE processes.
@@ -43,6 +45,7 @@ max_join_size 18446744073709551615 1..max Most rows that a statement is expected
 max_points_in_geometry 65536 3..1M Most points of ST_Buffer_Strategy().
 max_seeks_for_key 18446744073709551615 1..max Most seeks that the optimizer assumes for a key.
 max_write_lock_count 18446744073709551615 1..max Write locks before waiting reads get a turn.
+mysql_native_password_proxy_users 0 flag That plugin asks for proxied users.
 net_buffer_length 16384 1K..1M Initial bytes of a connection's buffers.
 net_retry_count 10 1..max Retries of an interrupted read or write.
 optimizer_trace default text Optimizer tracing, such as enabled=on.
@@ -57,9 +60,12 @@ range_alloc_block_size 4096 4K..16M Bytes that range planning allocates at a tim
 regexp_stack_limit 8000000 0..2147483647 Bytes of stack for a regular expression match.
 schema_definition_cache 256 256..512K Cached schema definitions.
 show_create_table_verbosity 0 flag SHOW CREATE TABLE always shows ROW_FORMAT.
+show_gipk_in_create_table_and_information_schema 1 flag Shows generated invisible primary keys.
 slow_launch_time 2 0..31536000 Seconds from which a thread's start counts as slow.
 source_verify_checksum 0 flag Verifies binlog events before they are sent.
 sql_select_limit 18446744073709551615 1..max Most rows of a SELECT without LIMIT.
+ssl_session_cache_mode 1 flag Clients can resume TLS sessions.
+ssl_session_cache_timeout 300 0..84600 Seconds for which a TLS session can be resumed.
 stored_program_cache 256 16..512K Stored routines cached for each connection.
 stored_program_definition_cache 256 256..512K Cached definitions of stored programs.
 tablespace_definition_cache 256 256..512K Cached tablespace definitions.
@@ -67,6 +73,7 @@ temptable_use_mmap 0 flag Temporary tables overflow to mapped files instead of I
 transaction_alloc_block_size 8192 1K..128K Bytes that a transaction allocates at a time.
 updatable_views_with_limit 1 flag Allows LIMIT in updates of views without a key.
 windowing_use_high_precision 1 flag Window functions lose no precision.
+xa_detach_on_prepare 1 flag XA PREPARE detaches the transaction from its session.
 """
 
 STATIC: Final = """
@@ -74,7 +81,9 @@ back_log - 1..65535 Connections that may wait to be accepted.
 disconnect_on_expired_password 1 flag Refuses clients that cannot change an expired password.
 innodb_adaptive_hash_index_parts 8 1..512 Partitions of the adaptive hash index.
 innodb_ft_cache_size 8000000 1600000..80000000 Bytes of each full-text index's cache.
+innodb_ft_server_stopword_table - text Table of stopwords for new full-text indexes, as db/table.
 innodb_ft_sort_pll_degree 2 1..16 Threads that build a full-text index.
+innodb_ft_user_stopword_table - text Takes the place of innodb_ft_server_stopword_table.
 innodb_sync_array_size 1 1..1024 Partitions of InnoDB's array of waiting threads.
 table_open_cache_instances 16 1..64 Partitions of the cache of open tables.
 """
@@ -84,6 +93,47 @@ innodb_monitor_enable - text Counters of INNODB_METRICS to turn on, such as all.
 sysdate_is_now 0 flag Makes SYSDATE() the same as NOW().
 """
 """The rows for static `mysqld` options that no system variable shows."""
+
+VALIDATION: Final = """
+aurora_enable_validate_password_component 0 flag New passwords must follow validate_password.*.
+validate_password.changed_characters_percentage 0 0..100 Of a password that a change must replace.
+validate_password.check_user_name 1 flag A password must differ from the user's name.
+validate_password.length 8 0..2147483647 Fewest characters of a password.
+validate_password.mixed_case_count 1 0..2147483647 Fewest letters of each case, with MEDIUM.
+validate_password.number_count 1 0..2147483647 Fewest digits, with MEDIUM.
+validate_password.policy MEDIUM LOW,MEDIUM LOW checks only the length.
+validate_password.special_char_count 1 0..2147483647 Fewest other characters, with MEDIUM.
+"""
+"""The rows for the component validate_password, and the switch that loads it."""
+
+WIDER_ON_AURORA: Final = {
+    "1..50000": "max_connections",
+    "-1..512K": "table_definition_cache",
+    "-1..100M": """performance_schema_digests_size performance_schema_session_connect_attrs_size
+        performance_schema_max_digest_length performance_schema_max_sql_text_length
+        performance_schema_max_memory_classes performance_schema_max_metadata_locks
+        performance_schema_max_mutex_instances performance_schema_max_rwlock_instances
+        performance_schema_max_statement_stack"""
+    + "".join(
+        f" performance_schema_events_{events}_history{kind}_size"
+        for events in ("stages", "statements", "transactions", "waits")
+        for kind in ("", "_long")
+    ),
+    "1K..1G": "max_allowed_packet",
+    "10..252": "innodb_ft_max_token_size",
+    "0..max": """binlog_cache_size binlog_stmt_cache_size group_concat_max_len innodb_ft_cache_size
+        innodb_ft_num_word_optimize innodb_ft_sort_pll_degree innodb_max_purge_lag_delay
+        innodb_online_alter_log_max_size innodb_spin_wait_delay innodb_stats_persistent_sample_pages
+        innodb_stats_transient_sample_pages innodb_sync_spin_loops join_buffer_size
+        max_connect_errors max_digest_length max_execution_time max_heap_table_size
+        min_examined_row_limit optimizer_trace_limit query_alloc_block_size range_alloc_block_size
+        range_optimizer_max_mem_size read_buffer_size read_rnd_buffer_size sort_buffer_size
+        sql_select_limit temptable_max_mmap temptable_max_ram thread_stack tmp_table_size
+        transaction_alloc_block_size""",
+}
+"""The settings for which Aurora accepts numbers beyond Boreal's bounds, by a range that includes
+Aurora's. Such a number is moved into the bounds.
+"""
 
 
 def _performance_schema(names: str, allowed: str, pattern: str = "{}") -> str:

@@ -6,12 +6,13 @@ its heartbeat answers. Settings that Boreal depends on are reserved: `refusal` g
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType
 
 from boreal.engines import formulas
-from boreal.engines.postgres import packaged_extensions
+from boreal.engines.postgres import packaged_extensions, tls_settings
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.postgres.trial_start import Setting, trial_start
 from boreal.errors import BadUsage
@@ -26,9 +27,12 @@ PRELOADED = "shared_preload_libraries"
 """The setting that lists the preloaded libraries. Users' libraries are loaded after Boreal's."""
 _MAX_CHARACTERS = 8192
 """The length limit of one setting's value."""
+BUFFERS = "shared_buffers"
 FORCE_SSL = "rds.force_ssl"
 LOGICAL_REPLICATION = "rds.logical_replication"
 RESTRICT_PASSWORDS = "rds.restrict_password_commands"
+IAM_FOR_REPLICATION = "rds.iam_auth_for_replication"
+LOGIN_METHODS = "rds.accepted_password_auth_method"
 CONNECTION_LIMIT = "boreal.connection_limit"
 """The setting in which the agent stores a max_connections that is enforced even if the server needs
 more slots.
@@ -47,8 +51,11 @@ LEAST: Mapping[str, int] = MappingProxyType(
     }
 )
 """The minimum values of some settings. Every volume starts with these, and a standby needs at least
-its writer's. With fewer slots none might be left for shipping WAL to storage.
+its writer's. With fewer slots none might be left for shipping WAL to storage. A server
+keeps these if a user asks for less.
 """
+_LEAST_CONNECTIONS = 20
+"""The lowest max_connections that a user may choose. Half of them are reserved for Boreal."""
 
 _IDENTIFIER = r"[a-z_\x80-\U0010ffff][a-z0-9_\x80-\U0010ffff]{0,62}"
 _NAME = re.compile(rf"{_IDENTIFIER}(\.{_IDENTIFIER})?")
@@ -56,7 +63,13 @@ _NAME = re.compile(rf"{_IDENTIFIER}(\.{_IDENTIFIER})?")
 more.
 """
 _ON, _OFF = ("1", "on", "true", "yes"), ("0", "off", "false", "no")
-_FLAGS = (FORCE_SSL, LOGICAL_REPLICATION, RESTRICT_PASSWORDS, like_aurora.SETTING)
+_FLAGS = (
+    FORCE_SSL,
+    LOGICAL_REPLICATION,
+    RESTRICT_PASSWORDS,
+    IAM_FOR_REPLICATION,
+    like_aurora.SETTING,
+)
 PLANNER_FEATURES = (
     *("apg_enable_batch_mode_function_execution", "apg_enable_correlated_any_transform"),
     *("apg_enable_function_migration", "apg_enable_not_in_transform"),
@@ -68,7 +81,7 @@ _ALIASES = MappingProxyType(
 """Aurora's parameters that postgresql.conf holds under another name (aurora_parameters.c)."""
 _ESCAPES = str.maketrans({"\\": "\\\\", "'": "''", "\n": "\\n", "\r": "\\r"})
 _ALWAYS_PRELOADED = ("pg_stat_statements", "pg_prewarm")
-_MIB = 1024 * 1024
+_MIB, _PAGE_BYTES = 1024 * 1024, 8192
 _TYPICAL_SIZE = Size(cpus=2, memory_mib=16_384)
 """The instance size (db.r6g.large) with which formulas are checked when there is no instance."""
 
@@ -77,16 +90,19 @@ CRON_SETTINGS: Mapping[str, str] = MappingProxyType(
 )
 """The settings that instances add if they load pg_cron."""
 _OWN_BUILD = "Choose a build with it by `boreal engines default`: see docs/extensions.md"
-_BUILT_IN = "rdsutils"
-"""The name of Aurora's own preloaded library, which AWS's guides list. It is ignored: Boreal's
-extension takes its place.
-"""
+OPTIONAL_LIBRARIES = (
+    *("rdsutils", "rds_casts", "rds_activity_stream", "aurora_compat", "apg_plan_mgmt"),
+    *("aws_s3_native", "babelfishpg_tds", "pg_ad_mapping", "pg_columnmask", "writeforward"),
+    *("orafce", "pg_bigm", "pg_overexplain", "pg_similarity", "pg_stat_monitor", "pg_tle"),
+    *("pg_transport", "pgactive", "pglogical", "plprofiler", "plrust"),
+)
+"""The libraries that Aurora can preload, and that are left out if the build lacks them."""
 
 _ADDRESSES = "clients reach every instance at the endpoints, which must find it"
 _LOCAL_FILES = "the local files are a cache; durability is the storage nodes' work"
 _REPLAY = "an instance needs it to replay the volume's WAL"
 _WAL = "the volume stores the WAL"
-_TLS = "TLS is not PostgreSQL's work here: see docs/connecting.md"
+_TLS = "instances use Boreal's certificates: see docs/connecting.md"
 _PATHS = "an instance's files are where Boreal lays them out"
 _COMMITS = "it makes commits wait for four of six storage nodes"
 _CORRUPTION = "it would hide or cause corruption"
@@ -114,7 +130,7 @@ _RESERVED: Mapping[str, str] = MappingProxyType(
         **dict.fromkeys(("wal_keep_size", "wal_compression"), _WAL),
         "wal_level": f"it follows {LOGICAL_REPLICATION}",
         "wal_consistency_checking": _WAL,
-        **dict.fromkeys(("synchronous_standby_names", "wal_sender_timeout"), _COMMITS),
+        "synchronous_standby_names": _COMMITS,
         **dict.fromkeys(("config_file", "data_directory", "hba_file", "ident_file"), _PATHS),
         **dict.fromkeys(("external_pid_file", "dynamic_shared_memory_type"), _PATHS),
         **dict.fromkeys(("logging_collector", "log_destination", "log_directory"), _PATHS),
@@ -128,7 +144,6 @@ _RESERVED: Mapping[str, str] = MappingProxyType(
         "sync_replication_slots": "the volume stores logical slots, so they survive a failover",
         "synchronized_standby_slots": _COMMITS,
         "superuser_reserved_connections": _AGENT_SESSIONS,
-        "reserved_connections": _AGENT_SESSIONS,
         **dict.fromkeys((CONNECTION_LIMIT, SURPLUS_CONNECTIONS), "set max_connections instead"),
         **dict.fromkeys(("db_user_namespace", "pre_auth_delay", "post_auth_delay"), _LOGINS),
         **dict.fromkeys(("include", "include_dir", "include_if_exists"), _DIRECTIVE),
@@ -140,6 +155,12 @@ _RESERVED: Mapping[str, str] = MappingProxyType(
 _RESERVED_PREFIXES = MappingProxyType(
     {"recovery_target": _REPLAY, "ssl": _TLS, "debug_": _CORRUPTION}
 )
+_NOT_RESERVED = (
+    *tls_settings.NAMES,
+    *("debug_print_parse", "debug_print_plan", "debug_print_rewritten", "debug_pretty_print"),
+    "debug_parallel_query",
+)
+"""The settings that users may change although they have a reserved prefix."""
 
 
 def refusal(name: str) -> str | None:
@@ -152,6 +173,8 @@ def refusal(name: str) -> str | None:
         )
     if reason := _RESERVED.get(name):
         return reason
+    if name in _NOT_RESERVED:
+        return None
     return next((why for start, why in _RESERVED_PREFIXES.items() if name.startswith(start)), None)
 
 
@@ -179,12 +202,15 @@ def admit(chosen: Mapping[str, str]) -> None:
             raise BadUsage(f'parameter "{name}" requires a Boolean value: 0 or 1, not {value!r}')
         if name.lower() == "pg_partman_bgw.role" and value.startswith("boreal_"):
             raise BadUsage(f"{name} cannot be a role of Boreal itself; name the master user")
+        if name.lower() == LOGIN_METHODS and value.lower() not in {"md5+scram", "scram"}:
+            raise BadUsage(f"{name} is md5+scram or scram, not {value!r}")
         if name.lower() == RPO_SETTING:
             parse_rpo(value)
         if name.lower() == SCALE_DOWN_SETTING:
             parse_scale_down(value)
         if name.lower() == EVICTION_SETTING:
             parse_eviction_limit(value)
+    tls_settings.check({name.lower(): value for name, value in chosen.items()})
 
 
 def is_on(value: str) -> bool:
@@ -203,12 +229,18 @@ def render(settings: Mapping[str, str]) -> str:
 def preloaded(engine: PostgresBinaries, asked: str) -> list[str]:
     """The entries of shared_preload_libraries: those of every instance, then those asked for."""
     always = [name for name in _ALWAYS_PRELOADED if name in engine.extensions]
-    return [*always, *_library_names(asked)]
+    return [*always, *(x for x in _library_names(asked) if x not in left_out(engine, asked))]
+
+
+def left_out(engine: PostgresBinaries, asked: str) -> list[str]:
+    """The libraries of Aurora among those asked for that the build lacks, and does not load."""
+    optional = (name for name in _library_names(asked) if name in OPTIONAL_LIBRARIES)
+    return [name for name in optional if not engine.has_library(name)]
 
 
 def _library_names(libraries: str) -> list[str]:
     names = (word.strip().strip('"') for word in libraries.split(","))
-    return [name for name in names if name not in {"", _BUILT_IN}]
+    return [name for name in names if name]
 
 
 def _standalone_conf(engine: PostgresBinaries, chosen: Mapping[str, str]) -> str:
@@ -221,18 +253,30 @@ def catalog(engine: PostgresBinaries) -> Mapping[str, Setting]:
 
 
 def evaluated(engine: PostgresBinaries, chosen: Mapping[str, str], size: Size) -> dict[str, str]:
-    """The settings, with each formula replaced by its value for an instance of that size."""
-    values = dict(chosen)
+    """The settings as an instance of that size writes them: formulas are replaced by their values,
+    and lists for TLS are in OpenSSL's notation.
+    """
+    values = dict(chosen) | tls_settings.for_server(chosen)
+    class_bytes, machine_bytes = size.memory_mib * _MIB, memory_limit_bytes()
     for name, value in chosen.items():
         known = catalog(engine).get(name) if formulas.is_formula(value) else None
         if known is not None and known.kind in {"integer", "real"}:
-            memory_bytes = size.memory_mib * _MIB
-            if name == "shared_buffers":  # it is allocated, and a class may exceed the machine
-                memory_bytes = min(memory_bytes, memory_limit_bytes())
+            # Buffers are allocated, and a class may exceed the machine.
+            memory_bytes = min(class_bytes, machine_bytes) if name == BUFFERS else class_bytes
             cpus = max(round(size.cpus), 1)
             number = formulas.evaluate(value, memory_bytes=memory_bytes, cpus=cpus)
-            values[name] = str(max(number, LEAST.get(name, number)))
+            values[name] = str(_within_bounds(known, max(number, LEAST.get(name, number))))
+    buffers = chosen.get(BUFFERS, "")
+    buffer_bytes = int(buffers) * _PAGE_BYTES if re.fullmatch(r"[1-9][0-9]{0,9}", buffers) else 0
+    if class_bytes > machine_bytes and machine_bytes // 2 < buffer_bytes < class_bytes:
+        values[BUFFERS] = str(machine_bytes // 2 // _PAGE_BYTES)
     return values
+
+
+def _within_bounds(setting: Setting, number: int) -> int:
+    """The number nearest to a formula's result that the setting allows."""
+    low, high = map(float, re.split(r"(?<=\d)-", setting.allowed))
+    return int(min(max(number, math.ceil(low)), high))
 
 
 def check(
@@ -251,19 +295,17 @@ def check(
     _check_preloaded(engine, chosen.get(PRELOADED, ""))
     values = evaluated(engine, chosen, size)
     found = trial_start(engine, file_of(values) if file_of else _standalone_conf(engine, values))
-    for name, least in LEAST.items():
-        if int(found[name].value) < least:
-            raise BadUsage(
-                f"{name} cannot be lowered to {found[name].value}: a cluster needs {least}. It can "
-                "only be raised"
-            )
+    if int(found["max_connections"].value) < _LEAST_CONNECTIONS:
+        raise BadUsage(
+            f"max_connections must be at least {_LEAST_CONNECTIONS}: ten are reserved for Boreal"
+        )
     return found
 
 
 def _check_preloaded(engine: PostgresBinaries, libraries: str) -> None:
     """Raise BadUsage if a library to preload is missing: PostgreSQL would not start."""
     for name in _library_names(libraries):
-        if not engine.has_library(name):
+        if name not in OPTIONAL_LIBRARIES and not engine.has_library(name):
             is_packaged = name in packaged_extensions.LIBRARIES
             remedy = packaged_extensions.NOT_BUILT if is_packaged else _OWN_BUILD
             raise BadUsage(f"{PRELOADED}: PostgreSQL has no library {name!r}. {remedy}")

@@ -16,6 +16,7 @@ from tests.support.waiting import until
 
 _SETTINGS = "select lower(name), setting, vartype from pg_settings"
 _FLAGS = {"0": "off", "1": "on"}
+_PRELOADED_BY_A_GROUP = ("auto_explain.", "cron.", "pg_hint_plan.", "pg_partman_bgw.", "pgaudit.")
 _CREATE_SLOT = "select 1 from pg_create_logical_replication_slot('changes', 'pgoutput')"
 _SLOTS = "select slot_name from pg_replication_slots where slot_type = 'logical'"
 
@@ -60,7 +61,7 @@ def _mismatches(cluster, reported):
         name: (value, actual.get(name))
         for name, value in reported.items()
         if _as_shown(name, value, kinds.get(name)) != actual.get(name)
-        and not name.startswith("auto_explain.")  # only a group can load it
+        and not name.startswith(_PRELOADED_BY_A_GROUP)
     }
 
 

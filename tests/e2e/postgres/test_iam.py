@@ -153,6 +153,10 @@ def test_connections_for_replication_need_one_too(cluster: LocalCluster) -> None
     options = {"replication": "database", "sslmode": "require", "user": "jane"}
     with pytest.raises(psycopg.OperationalError, match=REFUSED):
         cluster.connect(**options, password=PASSWORD)
+    with pytest.raises(psycopg.OperationalError, match=REFUSED):
+        cluster.connect(**options, password=token(cluster, "jane"))
+    cluster.boreal("settings", "rds.iam_auth_for_replication=1")
+    until(lambda: cluster.query("show rds.iam_auth_for_replication") == [("on",)], "the setting")
     with cluster.connect(**options, password=token(cluster, "jane")) as session:
         assert session.pgconn.exec_(b"IDENTIFY_SYSTEM").ntuples == 1
 

@@ -181,4 +181,7 @@ def test_what_waits_for_a_restart_comes_one_by_one(cluster: LocalCluster) -> Non
     settled(cluster)
     await_replay(cluster)
     assert cluster.query("select n from written", cluster.reader_dsn) == [(2,)]
-    assert "can only be raised" in cluster.boreal("settings", "max_connections=20", check=False)
+    assert "at least 20" in cluster.boreal("settings", "max_connections=19", check=False)
+    cluster.boreal("settings", "max_wal_senders=5")
+    until(lambda: "can only be raised" in cluster.boreal("settings", "--json"), "the report")
+    cluster.boreal("settings", "--reset=max_wal_senders")

@@ -6,11 +6,12 @@ Uses a bootstrapped PostgreSQL with the extension.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 
 import psycopg
 import pytest
 
-from aws_api.engines.no_effect import PARAMETERS
+from aws_api.engines.no_effect import PARAMETERS, STORED_IN_POSTGRES
 from boreal.engines import POSTGRES
 from compute_node.config import MASTER
 from tests.support.prepared_postgres import PreparedPostgres, prepared_postgres
@@ -34,7 +35,7 @@ def postgres() -> Iterator[PreparedPostgres]:
 def test_the_parameters_of_a_group_are_settings(postgres: PreparedPostgres) -> None:
     with postgres.connect(user=MASTER) as master:
         names = {name for (name,) in master.execute("select name from pg_settings")}
-        assert PARAMETERS[POSTGRES].keys() - names <= {"rds.restrict_password_commands"}
+        assert PARAMETERS[POSTGRES].keys() - names <= STORED_IN_POSTGRES.keys()
         assert master.execute(_SHOWN).fetchone() == ("1440", "off", "on")
 
 
@@ -65,3 +66,20 @@ def test_only_the_allowed_extensions_can_be_created(postgres: PreparedPostgres) 
                 master.execute(f"create extension {name}".encode())
         allow("hstore")
         master.execute("create extension hstore; drop extension citext")
+
+
+def test_an_md5_password_logs_in_unless_only_scram_is_accepted(postgres: PreparedPostgres) -> None:
+    def can_log_in(user: str) -> bool:
+        with suppress(psycopg.OperationalError), postgres.connect(user=user, password="secret"):
+            return True
+        return False
+
+    with postgres.connect() as admin:
+        admin.execute("create role recent login password 'secret'")
+        admin.execute("set password_encryption = md5; create role former login password 'secret'")
+        postgres.let_in("local all recent,former md5")
+        assert can_log_in("former")
+        admin.execute("alter system set rds.accepted_password_auth_method = scram")
+        admin.execute("select pg_reload_conf()")
+    until(lambda: not can_log_in("former"), "the reload")
+    assert can_log_in("recent")

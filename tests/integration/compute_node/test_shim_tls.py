@@ -21,12 +21,13 @@ import psutil
 import psycopg
 import pytest
 
+from boreal.engines.postgres.tls_settings import for_server
 from boreal.names import HOST
 from boreal.rpc.identity import Identity
 from boreal.security.certificates import issue
 from tests.support.handed_over import HandedOver, handed_over
 from tests.support.tls_records import DATA, HANDSHAKE, RecordClient, key_update
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until
 
 _TLS_REQUEST = struct.pack("!II", 8, 80877103)
 _GSSAPI_REQUEST = struct.pack("!II", 8, 80877104)
@@ -91,6 +92,54 @@ def test_data_arrives_whole_both_ways(
         with session.cursor().copy("COPY (SELECT generate_series(1, 300000)) TO STDOUT") as copy:
             assert sum(1 for _row in copy.rows()) == 300_000
         assert session.execute("SELECT 1").fetchone() == (1,)
+
+
+def _negotiated(instance: HandedOver, identity: Identity, version: ssl.TLSVersion) -> str | None:
+    """The cipher that a client of only this version gets; None if the handshake fails."""
+    context = ssl.create_default_context(cafile=str(identity.directory / "ca.crt"))
+    context.minimum_version = context.maximum_version = version
+    with tcp(instance) as client, suppress(ssl.SSLError, ConnectionError):
+        client.sendall(_TLS_REQUEST)
+        assert client.recv(1) == b"S"
+        with context.wrap_socket(client, server_hostname=HOST) as encrypted:
+            return encrypted.cipher()[0]
+    return None
+
+
+_SUITE_128, _SUITE_256 = "TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384"
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "expected"),
+    [
+        ("ssl_min_protocol_version", "TLSv1.3", [None, _SUITE_256]),
+        ("ssl_max_protocol_version", "TLSv1.2", ["ECDHE-ECDSA-AES256-GCM-SHA384", None]),
+        (
+            "ssl_ciphers",
+            "ECDHE-RSA-AES128-GCM-SHA256",
+            ["ECDHE-ECDSA-AES128-GCM-SHA256", _SUITE_256],
+        ),
+        ("ssl_ciphers", _SUITE_128, [None, _SUITE_128]),
+        (
+            "ssl_ciphers",
+            f"{_SUITE_128}, TLS_RSA_WITH_AES_128_CBC_SHA256",
+            ["ECDHE-ECDSA-AES128-SHA256", _SUITE_128],
+        ),
+    ],
+)
+def test_the_settings_choose_versions_and_ciphers_after_a_reload(
+    instance: HandedOver, identity: Identity, *, name: str, value: str, expected: list[str | None]
+) -> None:
+    def negotiated() -> list[str | None]:
+        versions = (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3)
+        return [_negotiated(instance, identity, each) for each in versions]
+
+    before, value = negotiated(), for_server({name: value}).get(name, value)
+    with psycopg.connect(**options(instance, identity, sslmode="disable")) as session:
+        for change, ciphers in ((f"set {name} = '{value}'", expected), (f"reset {name}", before)):
+            session.execute(f"alter system {change}".encode())
+            session.execute("select pg_reload_conf()")
+            until(lambda ciphers=ciphers: negotiated() == ciphers, change)
 
 
 def test_a_client_that_does_not_ask_has_none(instance: HandedOver, identity: Identity) -> None:

@@ -20,6 +20,7 @@ from boreal.engines.postgres.settings import (
 from boreal.errors import BadUsage, CorruptData
 from boreal.model.instance_size import Size
 from boreal.model.settings_store import FILE, MAX_SETTINGS, SettingsStore
+from boreal.system.memory import memory_limit_bytes
 from tests.support.stock_postgres import laid_out
 
 
@@ -39,7 +40,7 @@ def test_what_is_given_is_taken_apart() -> None:
 @pytest.mark.parametrize(
     "name",
     [
-        *("fsync", "recovery_target_lsn", "ssl_ciphers", "wal_level", "Synchronous_Standby_Names"),
+        *("fsync", "recovery_target_lsn", "ssl_key_file", "wal_level", "Synchronous_Standby_Names"),
         *("include", "INCLUDE_DIR", "include_if_exists", "db_user_namespace"),
         *("app.settings.jwt_secret", "a.b$", "work-mem", " fsync", "a.b = 1\nfsync", "#a", ""),
     ],
@@ -75,7 +76,11 @@ def test_postgres_itself_looks_at_values() -> None:
         ("pg_stat_statements.track", "most", "Available values: none, top, all"),
         ("session_preload_libraries", "no_such", "could not access file"),
         ("shared_buffers", "7TB", "MB of shared memory"),
-        ("max_replication_slots", "0", "can only be raised"),
+        ("max_connections", "19", "at least 20"),
+        ("reserved_connections", "100", "must be less than"),
+        ("ssl_ciphers", "HIGH", "list ciphers by name"),
+        ("ssl_max_protocol_version", "TLSv1.1", "no client could connect"),
+        ("rds.accepted_password_auth_method", "md5", "or scram"),
         ("rds.force_ssl", "2", "Boolean"),
     ]:
         with pytest.raises(BadUsage, match=reason):
@@ -111,6 +116,13 @@ def test_only_numeric_settings_have_formulas() -> None:
     chosen = {**text, "max_connections": "{DBInstanceVCPU}", "work_mem": "{DBInstanceVCPU*512}"}
     values = evaluated(laid_out(), chosen, Size(cpus=4, memory_mib=1024))
     assert values == {**text, "max_connections": "100", "work_mem": "2048"}
+
+
+def test_values_for_a_class_are_fitted_to_the_settings_bounds_and_the_machine() -> None:
+    size = Size(cpus=2, memory_mib=8 * memory_limit_bytes() // 2**20)
+    chosen = {"shared_buffers": str(4 * memory_limit_bytes() // 8192), "work_mem": "{1-2}"}
+    values = evaluated(laid_out(), chosen, size)
+    assert values == {"shared_buffers": str(memory_limit_bytes() // 2 // 8192), "work_mem": "64"}
 
 
 def test_they_outlive_the_process(tmp_path: Path) -> None:

@@ -64,7 +64,7 @@ def test_each_parameter_of_aws_is_applied_or_has_no_effect_or_is_refused_with_a_
     for name in names & described.keys():
         assert ("changes nothing" in described[name]) != no_effect.reaches_server(name)
     refused = names - described.keys()
-    assert len(refused) < 25
+    assert refused == {"binlog-do-db", "binlog-ignore-db"}
     named = group(rds, "refused", _FAMILY)
     for name in refused:
         given = [{"ParameterName": name, "ParameterValue": "1"}]
@@ -78,7 +78,7 @@ def test_each_parameter_of_aws_is_applied_or_has_no_effect_or_is_refused_with_a_
         ("server_audit_logging=1", "no audit log"),
         ("log_output=TABLE", "no log tables"),
         ("completion_type=RELEASE", "must only commit"),
-        ("default_tmp_storage_engine=MyISAM", "InnoDB tables only"),
+        ("default_storage_engine=MyISAM", "InnoDB tables only"),
         ("tls_version=0", "TLSv1.2,TLSv1.3"),
         ("key_buffer_size=much", "an integer"),
     ],

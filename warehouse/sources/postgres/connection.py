@@ -27,7 +27,7 @@ _SETTINGS: Final = """
     statement_timeout=0 lock_timeout=0 idle_session_timeout=1min
     idle_in_transaction_session_timeout=10min synchronous_commit=on client_min_messages=error
     jit=off max_parallel_workers_per_gather=0 IntervalStyle=postgres bytea_output=hex
-    extra_float_digits=3"""
+    extra_float_digits=3 wal_sender_timeout=0"""
 """The settings that each session forces, because a database's owner can change their defaults."""
 _OPTIONS: Final = re.sub(r"\s+(\w+=)", r" -c \1", _SETTINGS)
 _FORMATS: Final = "set DateStyle = 'ISO, MDY'; set TimeZone = 'UTC'"

@@ -23,8 +23,8 @@ OF_PRIMARY: Row = {
 """The column values that mark the primary region in `aurora_global_db_status`, in any time zone."""
 _DIRECTORY, _LIBRARY = "plugins", "boreal.so"
 _READ_COMMITTED = "aurora_read_replica_read_committed"
-_COMPONENT = "component_reference_cache.so"
-"""The file name of a stock component that MySQL loads at every start."""
+_COMPONENTS = ("component_reference_cache.so", "component_validate_password.so")
+"""The file names of stock components: one for every start, and one that a setting loads."""
 BUDGET_BYTES = 16
 """The size of the CPU budget file, which is that of the struct `Budget` in plugin.h."""
 
@@ -75,7 +75,8 @@ def link_libraries(config: ComputeConfig, binaries: MysqlBinaries) -> None:
     directory = config.run_dir / _DIRECTORY
     directory.mkdir(exist_ok=True)
     binaries.account.own(directory)
-    targets = {_LIBRARY: install(config.engine_dir), _COMPONENT: binaries.plugin_dir / _COMPONENT}
+    targets = {name: binaries.plugin_dir / name for name in _COMPONENTS}
+    targets[_LIBRARY] = install(config.engine_dir)
     for name, target in targets.items():
         (directory / name).unlink(missing_ok=True)
         (directory / name).symlink_to(target.absolute())

@@ -40,6 +40,7 @@ from compute_node.engines.mysql.replication import exactness, source_password
 from compute_node.engines.mysql.replication.import_channel import ImportChannel
 from compute_node.engines.mysql.server.clients import CLIENTS, kill_sessions
 from compute_node.engines.mysql.server.configuration import sql_socket
+from compute_node.engines.mysql.server.password_rules import set_password
 from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.orders import Orders
 
@@ -135,10 +136,8 @@ class MysqlDeployment(Deployment):
                 await session.execute(f"DROP USER IF EXISTS {NAME}")
                 await session.execute(f"CREATE USER {NAME} ACCOUNT LOCK ATTRIBUTE %s", (record,))
             await session.execute(_GRANT)
-            await session.execute(
-                f"ALTER USER {NAME} IDENTIFIED BY %s PASSWORD EXPIRE NEVER ACCOUNT UNLOCK",
-                (password,),
-            )
+            change = "ALTER USER %s IDENTIFIED BY %s PASSWORD EXPIRE NEVER ACCOUNT UNLOCK"
+            await set_password(session, change, NAME, password)
         return password
 
     async def watch(self) -> BlueGreenResponse:

@@ -29,6 +29,7 @@ from boreal.types import Lsn, VolumeId
 from compute_node.config import ComputeConfig
 from compute_node.engines.injected_faults import BlockedReader
 from compute_node.engines.mysql.server.accounts import REPLICATION
+from compute_node.engines.mysql.server.password_rules import set_password
 from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.engines.mysql.server.session import Session
 
@@ -124,10 +125,8 @@ class Publisher:
         transport = "NONE" if self._config.tls_dir is None else "SSL"
         with mysqld.own_session() as session:
             await session.execute("SET SESSION sql_log_bin = OFF")
-            await session.execute(
-                f"ALTER USER %s IDENTIFIED BY %s REQUIRE {transport} ACCOUNT UNLOCK",
-                (REPLICATION, password),
-            )
+            change = f"ALTER USER %s IDENTIFIED BY %s REQUIRE {transport} ACCOUNT UNLOCK"
+            await set_password(session, change, REPLICATION, password)
         self._source = BinlogSource(port=self._config.postgres_port, password=password)
 
     async def run(self, mysqld: Mysqld) -> NoReturn:

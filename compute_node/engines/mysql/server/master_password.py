@@ -12,6 +12,7 @@ import json
 
 from boreal.observability import logs
 from compute_node.config import ADMIN, MASTER
+from compute_node.engines.mysql.server.password_rules import set_password
 from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.orders import ClusterIdentity
 
@@ -33,10 +34,12 @@ async def adopt(mysqld: Mysqld, cluster: ClusterIdentity, password: str) -> None
         if cluster.lacks_password(recorded):
             # In the binlog, for readers that have already started. It gets only the hash.
             await session.execute("ALTER USER IF EXISTS %s DISCARD OLD PASSWORD", (MASTER,))
-            await session.execute(
+            await set_password(
+                session,
                 "ALTER USER IF EXISTS %s IDENTIFIED BY %s ACCOUNT UNLOCK"
                 " PASSWORD HISTORY 0 PASSWORD REUSE INTERVAL 0 DAY",
-                (MASTER, cluster.password(password)),
+                MASTER,
+                cluster.password(password),
             )
             _log.info("the master user has this cluster's password now")
         await session.execute("SET SESSION sql_log_bin = OFF")

@@ -15,7 +15,7 @@ from typing import NoReturn
 import pymysql
 
 from boreal.engines.mysql.defaults import defaults_of
-from boreal.engines.mysql.parameters import OF_THE_AGENT, OF_THE_PLUGIN, PARAMETERS
+from boreal.engines.mysql.parameters import OF_THE_AGENT, OF_THE_PLUGIN, PARAMETERS, PASSWORD_RULES
 from boreal.engines.mysql.settings import Value, value_of
 from boreal.errors import BadUsage, NotNow
 from boreal.model import name_case
@@ -25,7 +25,7 @@ from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2
 from boreal.system.memory import memory_limit_bytes
 from compute_node.config import ComputeConfig, Settings
-from compute_node.engines.mysql.server import performance_schema, pool_sizing
+from compute_node.engines.mysql.server import password_rules, performance_schema, pool_sizing
 from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.engines.mysql.server.session import Session
 
@@ -39,8 +39,14 @@ _CHECKED_BY_SERVER = frozenset(
     for name, each in PARAMETERS.items()
     if each.kind == "string" and not (each.choices or each.is_static)
 )
+_GLOBAL_TEXTS = frozenset({"init_connect", "mandatory_roles", "ssl_cipher"})
+"""The settings among those that a session cannot try."""
+_TLS_CHOICES = ("tls_version", "ssl_cipher", "tls_ciphersuites")
+_OF_TLS_CONTEXT = (*_TLS_CHOICES, "ssl_session_cache_mode", "ssl_session_cache_timeout")
+"""The settings that take effect when the server rebuilds its TLS context."""
 _SET_AFTER_START = (
     _CHECKED_BY_SERVER
+    | PASSWORD_RULES.keys()
     | {_CHARACTER_SET}  # it must agree with the collation
     | {f"character_set_{each}" for each in ("client", "connection", "database", "results")}
     | {"sql_select_limit"}
@@ -170,7 +176,11 @@ class UserSettings:
             if not PARAMETERS[name].is_static and (mysqld.writer or name != _SCHEDULER)
         }
         self._applied = list(dynamic)
-        self._rejected = await _set(mysqld, "GLOBAL", dynamic)
+        rules = {name: dynamic.pop(name) for name in PASSWORD_RULES if name in dynamic}
+        self._rejected = await _set(mysqld, "GLOBAL", dynamic) | await _set_rules(mysqld, rules)
+        if dynamic.keys() & _OF_TLS_CONTEXT and self._config.tls_dir is not None:
+            with mysqld.own_session() as session:
+                await session.execute("ALTER INSTANCE RELOAD TLS")
         self._applied = list(values)
         _log_problems(self._rejected)
 
@@ -216,14 +226,14 @@ class UserSettings:
         if name == _BUFFER_POOL:  # it is allocated, and a class may exceed the machine
             memory_mib = min(size.memory_mib, memory_limit_bytes() // _MIB)
             pool_bytes = int(value_of(name, text, replace(size, memory_mib=memory_mib)))
-            if pool_bytes > memory_mib * _MIB:
-                raise BadUsage(f"{name} exceeds the {memory_mib} MiB of {self._config.name}")
-            return pool_bytes
+            if pool_bytes > size.memory_mib * _MIB:
+                raise BadUsage(f"{name} exceeds the {size.memory_mib} MiB of {self._config.name}")
+            return pool_bytes if pool_bytes <= memory_mib * _MIB else memory_mib // 2 * _MIB
         if name == "max_connections":
             least_mib = _SMALLEST_SERVERLESS_MIB if self._capacity else _SMALLEST_CLASS_MIB
             size = replace(size, memory_mib=max(size.memory_mib, least_mib))
         value = value_of(name, text, size)
-        if name in {_REQUIRE_TLS, "tls_version"} and value and self._config.tls_dir is None:
+        if name in {_REQUIRE_TLS, *_TLS_CHOICES} and value and self._config.tls_dir is None:
             raise BadUsage(f"{name} needs TLS, and {self._config.name} runs without it")
         return value
 
@@ -283,7 +293,7 @@ def _log_problems(problems: Mapping[str, str]) -> None:
 
 async def _try_in_session(mysqld: Mysqld, values: Mapping[str, Value]) -> None:
     """Try `values` in a new session, and raise BadUsage for one that the server rejects."""
-    names = values.keys() & _CHECKED_BY_SERVER - {"init_connect"}  # which may be any text
+    names = values.keys() & _CHECKED_BY_SERVER - _GLOBAL_TEXTS
     if names:
         _refuse(await _set(mysqld, "SESSION", {name: values[name] for name in names}), names)
 
@@ -296,11 +306,30 @@ async def _set(mysqld: Mysqld, scope: str, values: Mapping[str, Value]) -> dict[
     return {name: f"{name}: {why}" for name, why in reasons.items() if why}
 
 
+async def _set_rules(mysqld: Mysqld, rules: Mapping[str, Value]) -> dict[str, str]:
+    """Apply the rules for passwords; return the server's reasons for the settings it rejects."""
+    if not mysqld.writer:  # a reader gets only the hashes of passwords
+        return {}
+    switch, is_on = password_rules.SWITCH, bool(rules.get(password_rules.SWITCH))
+    try:
+        with mysqld.own_session() as session:
+            await password_rules.load_component(session, is_on=is_on)
+    except pymysql.DatabaseError as error:
+        if error.args[0] in _CONNECTION_ERRORS:
+            raise
+        return {switch: f"{switch}: {error.args[1]}"}
+    # The server raises the length to what the counts need, so it is set last.
+    names = sorted(rules.keys() - {switch}, key=lambda name: name.endswith(".length"))
+    return await _set(mysqld, "GLOBAL", {name: rules[name] for name in names}) if is_on else {}
+
+
 async def _set_one(session: Session, scope: str, name: str, value: Value) -> str | None:
     if name in _FLAG_SETS and "default" not in str(value).lower().split(","):
         value = f"default,{value}"  # the flags of an earlier value would stay
     try:
-        if name == _READ_ONLY:
+        if name in {"ssl_cipher", "tls_ciphersuites"} and not value:  # empty would allow none
+            await session.execute(f"SET GLOBAL {name} = NULL")
+        elif name == _READ_ONLY:
             await session.execute("SET GLOBAL aurora_read_only = %s", (value,))
             # Turning it off would end the super_read_only of a reader or an import channel.
             await session.execute("SET GLOBAL read_only = @@aurora_read_only OR @@super_read_only")
@@ -339,7 +368,7 @@ async def _states(
             is_hidden = name in OF_THE_PLUGIN or name == performance_schema.PARAMETER
             if parameter.is_static and (is_hidden or not parameter.is_variable):
                 value = started.get(name, parameter.default)
-            elif name not in OF_THE_AGENT and name not in OF_THE_PLUGIN:
+            elif parameter.is_variable and name not in OF_THE_AGENT | OF_THE_PLUGIN:
                 ((value,),) = await mysqld.session.execute(f"SELECT @@GLOBAL.{name}")
             state.value, state.description = str(value), parameter.description
             state.needs_restart, state.awaits_restart = parameter.is_static, name in awaiting

@@ -42,7 +42,6 @@ static const Parameter strings[] = {
 	{"apg_plan_mgmt.max_plans", "10000", PGC_SIGHUP},
 	{"apg_plan_mgmt.plan_retention_period", "32", PGC_SIGHUP},
 	{"apg_plan_mgmt.unapproved_plan_execution_threshold", "0", PGC_USERSET},
-	{"rds.accepted_password_auth_method", "scram", PGC_SIGHUP}, /* as pg_hba.conf has it */
 	{"rds.babelfish_status", "off", PGC_SIGHUP},
 	{"rds.force_admin_logging_level", "disabled", PGC_SIGHUP},
 	{"rds.force_autovacuum_logging_level", "warning", PGC_SIGHUP},

@@ -33,6 +33,8 @@
 #include "libpq/scram.h"
 #include "miscadmin.h"
 #include "storage/ipc.h"
+#include "replication/walsender.h"
+#include "utils/guc.h"
 #include "utils/acl.h"
 #include "utils/catcache.h"
 #include "utils/memutils.h"
@@ -48,6 +50,7 @@ enum {
 static const char yes[] = "yes";
 
 static ClientAuthentication_hook_type iam_auth_prev_auth_hook;
+static bool for_replication;
 
 /* --- membership ------------------------------------------------------------------------------ */
 
@@ -248,6 +251,8 @@ check_token(Port *port)
 								  " log in with a token, which others must not see."),
 						errhint("Connect with sslmode=require, or verify-full.")));
 	verify_token(port, receive_token(port));
+	if (am_walsender && like_aurora && !for_replication)
+		refuse(port, "rds.iam_auth_for_replication is off");
 	note_identity(port, uaPAM);
 }
 
@@ -280,6 +285,9 @@ iam_auth_on_authenticated(Port *port, int status)
 void
 init_iam_auth(void)
 {
+	DefineCustomBoolVariable("rds.iam_auth_for_replication",
+							 "Lets replication connections log in with a token.", NULL,
+							 &for_replication, false, PGC_SIGHUP, 0, NULL, NULL, NULL);
 	iam_auth_prev_auth_hook = ClientAuthentication_hook;
 	ClientAuthentication_hook = iam_auth_on_authenticated;
 }

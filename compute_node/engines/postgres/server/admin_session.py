@@ -51,6 +51,8 @@ PINNED: Mapping[str, str] = MappingProxyType(
         "lock_timeout": "0",
         "idle_session_timeout": "0",
         "idle_in_transaction_session_timeout": "0",
+        "wal_sender_timeout": "0",
+        "debug_parallel_query": "off",
         "exit_on_error": "off",
         "temp_file_limit": "-1",
         "synchronous_commit": "on",

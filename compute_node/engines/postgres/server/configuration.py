@@ -137,7 +137,7 @@ def _hba(*, clients: bool, admins: Sequence[str] = (ADMIN,)) -> str:
     For "trust", Boreal's extension requires a token or a password (`extension/iam_auth.c`).
     """
     tokens = "trust" if clients else "reject"
-    passwords = "scram-sha-256" if clients else "reject"
+    passwords = "md5" if clients else "reject"  # which asks for SCRAM unless the hash is MD5
     return "\n".join(
         [
             f"local all {','.join(admins)} peer map=agent",
@@ -178,8 +178,8 @@ def write_settings(
     """
     settings = settings_of(config, binaries)
     here = needed(config.pgdata)
-    for name in {*here, *former}:
-        least = max(here.get(name, 0), former.get(name, 0))
+    for name in {*here, *former, *LEAST}:
+        least = max(here.get(name, 0), former.get(name, 0), LEAST.get(name, 0))
         if int(settings[name]) < least:  # `user_settings` made these plain integers
             settings[name] = str(least)
     if limit := dict(config.settings).get(CONNECTION_LIMIT):

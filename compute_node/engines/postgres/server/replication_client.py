@@ -28,7 +28,7 @@ A BorealError that it raises ends the stream and comes out of `stream()`.
 """
 
 _STATUS_INTERVAL_S = 10.0
-"""The longest interval between status updates, well below the default `wal_sender_timeout`."""
+"""The longest interval between status updates."""
 _CLOSE_TIMEOUT_S = 1.0
 _MAX_PENDING_MESSAGES = 1024
 """The most queued messages other than WAL. A command is answered by only a handful."""

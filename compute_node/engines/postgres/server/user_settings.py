@@ -15,12 +15,14 @@ from types import MappingProxyType
 import psycopg
 
 from boreal.engines.formulas import is_formula
+from boreal.engines.postgres import tls_settings
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.postgres.settings import (
     CONNECTION_LIMIT,
     FORCE_SSL,
     LEAST,
     LOGICAL_REPLICATION,
+    LOGIN_METHODS,
     admit,
     check,
     evaluated,
@@ -48,7 +50,10 @@ _CURRENT_VALUES = """
     select lower(name), setting, current_setting(name), context = 'postmaster', short_desc
     from pg_catalog.pg_settings where lower(name) = any(%s::text[])
 """
-_KEPT_WITHOUT_TRIAL = (FORCE_SSL, LOGICAL_REPLICATION, like_aurora.SETTING)
+_KEPT_WITHOUT_TRIAL = (
+    *(FORCE_SSL, LOGICAL_REPLICATION, LOGIN_METHODS, like_aurora.SETTING),
+    *tls_settings.VERSIONS,
+)
 """The settings that are accepted even if no trial start is possible.
 
 They cannot prevent a start. Without them slots would be dropped, and the server would not refuse
@@ -216,9 +221,13 @@ class UserSettings:
             raise NotNow(f"{self._config.name} has not heard from the control plane yet")
         chosen = {name: known[name] for name in names if name in known} | dict(proposed)
         validation = present if chosen == known else await self._validate(chosen, self._defaults)
-        least = needed(self._config.pgdata)
-        problems = {**validation.problems, **_lowered(chosen, validation, least)}
-        for name, why in problems.items():
+        least = {**LEAST, **needed(self._config.pgdata)}
+        # The control plane refuses a change for any problem, and Aurora accepts lower values.
+        problems = {
+            **validation.problems,
+            **({} if proposed else _lowered(chosen, validation, least)),
+        }
+        for name, why in validation.problems.items():
             displaced = name in present.accepted and name not in validation.accepted
             if name in chosen and (displaced or chosen[name] != known.get(name)):
                 raise BadUsage(why)
@@ -269,13 +278,12 @@ class UserSettings:
 def _lowered(
     chosen: Mapping[str, str], validation: Validation, least: Mapping[str, int]
 ) -> dict[str, str]:
-    """Return an error message for each chosen setting that is below a standby's minimum.
+    """Return an explanation for each chosen setting that the server keeps at a higher minimum.
 
     Formulas are exempt, because instance sizes differ. So is max_connections (CONNECTION_LIMIT).
     """
     return {
-        name: f"{name} cannot be lowered to {validation.accepted[name]}: readers replay the "
-        f"WAL of a writer that had {least[name]}. It can only be raised"
+        name: f"the server keeps {least[name]}, which its volume has had. It can only be raised"
         for name in (chosen.keys() & validation.accepted.keys() & least.keys()) - {_CONNECTIONS}
         if int(validation.accepted[name]) < least[name] and not is_formula(chosen[name])
     }

@@ -31,6 +31,9 @@ typedef int (*AlpnCallback)(void *session, const unsigned char **chosen, unsigne
 	F(void, SSL_CTX_set_default_read_buffer_len, (void *context, size_t length)) \
 	F(void *, SSL_new, (void *context)) \
 	F(void, SSL_free, (void *session)) \
+	F(long, SSL_ctrl, (void *session, int command, long number, void *pointer)) \
+	F(int, SSL_set_cipher_list, (void *session, const char *names)) \
+	F(int, SSL_set_ciphersuites, (void *session, const char *names)) \
 	F(int, SSL_set_fd, (void *session, int fd)) \
 	F(int, SSL_set1_host, (void *session, const char *name)) \
 	F(int, SSL_accept, (void *session)) \
@@ -67,7 +70,9 @@ enum {
 	SSL_CTRL_SET_READ_AHEAD = 41,
 	SSL_CTRL_MODE = 33,
 	SSL_CTRL_SET_SESS_CACHE_MODE = 44,
+	SSL_CTRL_SET_GROUPS_LIST = 92,
 	SSL_CTRL_SET_MIN_PROTO_VERSION = 123,
+	SSL_CTRL_SET_MAX_PROTO_VERSION = 124,
 	SSL_MODE_ENABLE_PARTIAL_WRITE = 1,
 	SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER = 2,
 	TLS1_2_VERSION = 0x0303,

@@ -1,5 +1,6 @@
 #include "tls.h"
 
+#include <dlfcn.h>
 #include <limits.h>
 #include <poll.h>
 
@@ -84,6 +85,65 @@ tls_init(void)
 											 SSL_OP_IGNORE_UNEXPECTED_EOF);
 }
 
+/* ---- the versions and ciphers that users choose (boreal/engines/postgres/tls_settings.py) ---- */
+
+/* NULL if this PostgreSQL lacks the setting, or it has no value. */
+static const char *
+setting(const char *name)
+{
+	const char *(*get)(const char *name, bool missing_ok, bool restrict_privileged) =
+		(const char *(*)(const char *, bool, bool) ) dlsym(RTLD_DEFAULT, "GetConfigOption");
+	const char *value = get ? get(name, true, false) : NULL;
+
+	/* "none" is the default of a PostgreSQL that was built without OpenSSL. */
+	return value && *value && strcmp(value, "none") != 0 ? value : NULL;
+}
+
+static bool
+setting_is(const char *name, const char *wanted)
+{
+	const char *value = setting(name);
+
+	return value && strcmp(value, wanted) == 0;
+}
+
+/* OpenSSL rejects a whole list for one group that it lacks, such as a post-quantum one. */
+static bool
+choose_groups(void *ssl)
+{
+	const char *groups = setting("ssl_groups");
+	char rest[256], known[sizeof rest + 1] = "", *position;
+
+	if (!groups)
+		return true;
+	snprintf(rest, sizeof rest, "%s", groups);
+	for (char *name = strtok_r(rest, ":", &position); name; name = strtok_r(NULL, ":", &position))
+		if (openssl.SSL_ctrl(ssl, SSL_CTRL_SET_GROUPS_LIST, 0, name) == 1)
+			strcat(strcat(known, ":"), name);
+	return *known && openssl.SSL_ctrl(ssl, SSL_CTRL_SET_GROUPS_LIST, 0, known + 1) == 1;
+}
+
+/* Before PostgreSQL 18 the suites of TLS 1.3 are at the end of ssl_ciphers, as on Aurora. */
+static bool
+apply_settings(void *ssl)
+{
+	const char *ciphers = setting("ssl_ciphers");
+	const char *listed_suites = ciphers ? strstr(ciphers, "TLS_") : NULL;
+	const char *suites = setting("ssl_tls13_ciphers");
+
+	if (!suites)
+		suites = listed_suites;
+	if (suites && openssl.SSL_set_ciphersuites(ssl, suites) != 1)
+		return false;
+	if (setting_is("ssl_min_protocol_version", "TLSv1.3") || (ciphers && ciphers == listed_suites))
+		openssl.SSL_ctrl(ssl, SSL_CTRL_SET_MIN_PROTO_VERSION, TLS1_3_VERSION, NULL);
+	else if (ciphers && openssl.SSL_set_cipher_list(ssl, ciphers) != 1)
+		return false;
+	if (setting_is("ssl_max_protocol_version", "TLSv1.2"))
+		openssl.SSL_ctrl(ssl, SSL_CTRL_SET_MAX_PROTO_VERSION, TLS1_2_VERSION, NULL);
+	return choose_groups(ssl);
+}
+
 /* ---- the handshake --------------------------------------------------------------------------- */
 
 /* Sends close_notify at exit, as PostgreSQL does. */
@@ -96,6 +156,12 @@ shutdown_session(void)
 static bool
 handshake(void *ssl)
 {
+	if (!apply_settings(ssl))
+	{
+		dprintf(STDERR_FILENO, "boreal shim: the settings ssl_* cannot be applied: %s\n",
+				openssl_reason());
+		return false;
+	}
 	for (;;)
 	{
 		struct pollfd ready = {.fd = client};

@@ -11,7 +11,7 @@ import pytest
 
 from boreal.engines.mysql import system_time_zone
 from boreal.engines.mysql.defaults import defaults_of
-from boreal.engines.mysql.parameters import OF_THE_AGENT, OF_THE_PLUGIN, PARAMETERS
+from boreal.engines.mysql.parameters import OF_THE_AGENT, OF_THE_PLUGIN, PARAMETERS, PASSWORD_RULES
 from boreal.model.capacity import CapacityRange
 from boreal.model.instance_class import size_of_class
 from boreal.model.instance_size import Size, write_size
@@ -22,6 +22,7 @@ from tests.support.prepared_mysql import run
 _TESTED_ELSEWHERE = {
     *OF_THE_AGENT,
     *OF_THE_PLUGIN,
+    *PASSWORD_RULES,
     system_time_zone.SETTING,
     "read_only",
     "lower_case_table_names",
@@ -36,8 +37,11 @@ _CHOSEN = {
     "collation_server": "latin1_bin",
     "init_connect": "do 1",
     "innodb_buffer_pool_size": "134217728",
+    "innodb_ft_server_stopword_table": "app/not_there_yet",
+    "innodb_ft_user_stopword_table": "app/not_there_yet",
     "innodb_monitor_enable": "module_dml",
     "lc_time_names": "de_DE",
+    "mandatory_roles": "everybody",
     "max_connections": "300",
     "optimizer_switch": "index_merge=off",
     "optimizer_trace": "enabled=on",
@@ -46,6 +50,7 @@ _CHOSEN = {
     "performance_schema": "1",
     "performance_schema_instrument": "wait/io/file/%=COUNTED",
     "sql_mode": "ANSI_QUOTES",
+    "ssl_cipher": "ECDHE-ECDSA-AES256-GCM-SHA384",
     "table_open_cache": "1000",
     "time_zone": "Asia/Tokyo",
 }

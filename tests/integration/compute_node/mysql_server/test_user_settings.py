@@ -5,6 +5,7 @@ Method: `UserSettings` drives a real server, as an instance does.
 
 from __future__ import annotations
 
+import ssl
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -19,7 +20,7 @@ from boreal.errors import BadUsage
 from boreal.model import name_case
 from boreal.model.capacity import CapacityRange
 from boreal.model.instance_size import Size, write_size
-from compute_node.engines.mysql.server import query_logs
+from compute_node.engines.mysql.server import password_rules, query_logs
 from compute_node.engines.mysql.server.clients import current_activity
 from compute_node.engines.mysql.server.user_settings import UserSettings
 from compute_node.server_logs import ROTATE_AT_BYTES
@@ -55,7 +56,7 @@ def test_the_defaults_are_the_servers(server):
         default = auroras.get(each.name, each.default)
         is_computed = default == "default" or (each.kind == "integer" and not default)
         if not (is_computed or is_formula(default) or each.name in exempt):
-            assert str(value).removesuffix(".0") == default, each.name
+            assert str("" if value is None else value).removesuffix(".0") == default, each.name
 
 
 def test_the_values_that_groups_accept_are_in_force(server):
@@ -152,6 +153,48 @@ async def test_tls_can_be_required_where_there_is_tls(server, settings):
     without.take({})
     with pytest.raises(BadUsage, match="needs TLS"):
         await without.describe(None, required, required)
+
+
+async def test_tls_versions_and_ciphers_apply_at_once(server, settings):
+    async def negotiated(chosen, newest=ssl.TLSVersion.TLSv1_3):
+        settings.take(chosen)
+        await settings._apply(server)
+        context = ssl.create_default_context(cafile=server.config.tls_dir / "ca.crt")
+        context.maximum_version = newest
+        with server.connect(ssl=context) as session:
+            return run(session, "show session status like 'Ssl_cipher'")[0][1]
+
+    chosen = {"tls_version": "TLSv1.2", "ssl_cipher": "ECDHE-RSA-AES128-GCM-SHA256"}
+    assert await negotiated(chosen) == "ECDHE-ECDSA-AES128-GCM-SHA256"
+    chosen = {"tls_version": "TLSv1.3", "tls_ciphersuites": "TLS_AES_128_GCM_SHA256"}
+    assert await negotiated(chosen) == "TLS_AES_128_GCM_SHA256"
+    with pytest.raises(pymysql.OperationalError):
+        await negotiated(chosen, ssl.TLSVersion.TLSv1_2)
+    assert await negotiated({}, ssl.TLSVersion.TLSv1_2) == "ECDHE-ECDSA-AES256-GCM-SHA384"
+    assert await negotiated({}) == "TLS_AES_256_GCM_SHA384"
+
+
+@pytest.mark.parametrize("plugin", ["caching_sha2_password", "mysql_native_password"])
+async def test_rules_for_passwords_hold_for_users_and_not_for_boreal(server, settings, plugin):
+    settings.take({password_rules.SWITCH: "1", "validate_password.length": "12"})
+    await settings._apply(server)
+    change, weak = "ALTER USER %s IDENTIFIED BY %s", "only small letters, and more than 32 bytes"
+    with server.connect() as master:
+        with pytest.raises(pymysql.OperationalError, match="policy requirements"):
+            run(master, "create user ruled identified by 'Eleven-ch4r'")
+        run(master, f"create user ruled identified with {plugin} by 'Twelve-ch4rs'")
+        await password_rules.set_password(server.session, change, "ruled", weak)
+        server.connect("ruled", weak).close()
+        settings.take({})
+        await settings._apply(server)
+        run(master, "alter user ruled identified by 'x'", "drop user ruled")
+
+
+async def test_a_mandatory_role_cannot_be_one_of_boreals_accounts(server, settings):
+    settings.take({"mandatory_roles": "boreal_admin@localhost"})
+    await settings._apply(server)
+    assert list(settings._rejected) == ["mandatory_roles"]
+    assert shown(server, "mandatory_roles") == ("",)
 
 
 async def test_a_query_log_is_rotated(server, settings):
