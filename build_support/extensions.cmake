@@ -9,8 +9,9 @@
 
 set(extensions boreal_libraries/extensions)
 set(generated "${CMAKE_BINARY_DIR}/extensions")
-# They get the options that PostgreSQL's own build gives them. Their warnings are not ours to fix.
-set(postgres_options -w -O0 -fno-strict-aliasing -fwrapv)
+# Their warnings are not ours to fix. Optimizing would slow every installation, for code that is on
+# no hot path. Without it, zig would add a sanitizer. The last two are PostgreSQL's own options.
+set(postgres_options -w -g0 -O0 -fno-sanitize=undefined -fno-strict-aliasing -fwrapv)
 # At run time, the libpq of the server's installation is loaded in its place.
 set(libpq "${POSTGRES_CLIENT}/lib/libpq.so")
 
