@@ -12,6 +12,7 @@ from aws_api.rds.attributes import Transition, fields_of, options_of
 from aws_api.rds.monitoring import Monitoring, effective
 from aws_api.rds.options import SCALING
 from aws_api.rds.validation import MAXIMUM, MINIMUM, PAUSE
+from boreal.client.capacity import PAUSE_AFTER_S
 from boreal.model.capacity import MAX_ACU
 from boreal.model.instance_class import covering_class, size_of_rds_class
 from boreal.model.instance_size import Size
@@ -51,7 +52,8 @@ def scaling_of(spec: ClusterSpec) -> dict[str, Any]:
         scaling |= {MINIMUM: spec.capacity.min_acu, MAXIMUM: spec.capacity.max_acu}
     elif spec.pause_after_s:
         scaling = {MAXIMUM: MAX_ACU, **scaling, MINIMUM: 0}
-    if spec.pause_after_s:
+    # Another front end can pause a cluster whose minimum is above 0.
+    if spec.pause_after_s and (scaling[MINIMUM] == 0 or spec.pause_after_s != PAUSE_AFTER_S):
         scaling[PAUSE] = spec.pause_after_s
     return scaling
 

@@ -57,7 +57,7 @@ def set_scaling(spec: ClusterSpec, given: Mapping[str, Any]) -> None:
     validation.normalize(SCALING, {key: merged[key] for key in merged.keys() & {MINIMUM, MAXIMUM}})
     if given.keys() & {MINIMUM, PAUSE}:
         spec.pause_after_s = merged.get(PAUSE, PAUSE_AFTER_S) if merged.get(MINIMUM) == 0 else 0
-    if not spec.pause_after_s and PAUSE not in given:
+    if spec.pause_after_s or PAUSE not in given:  # only a time without effect needs storing
         merged.pop(PAUSE, None)
     store_range(spec, merged)
     for each in spec.instances:
