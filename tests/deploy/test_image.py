@@ -9,6 +9,7 @@ import re
 import pytest
 
 from aws_api.wire.model import service
+from boreal.engines.postgres.packaged_extensions import LIBRARIES
 from deploy.prune import AWS_MODELS, UNUSED_WIDGETS
 from tests.deploy.docker_engine import docker
 from tests.deploy.image import REPOSITORY
@@ -18,6 +19,7 @@ pytestmark = pytest.mark.timeout(900, func_only=True)
 _MAX_MB = 845
 _INCOMPLETE_UPSTREAM = re.compile(r"\S+/(libecpg_compat|pgxml)\.so")
 """As packaged, the first has no search path, and the second (xml2) needs the system's libxslt."""
+_WITH_THE_ENGINES_LIBPQ = re.compile(r"\S+/pg_cron_\d+(-\w+)?\.so")
 
 
 def inside(image, program, *arguments):
@@ -46,7 +48,8 @@ def test_every_binary_finds_its_libraries(image):
     reports = re.split(r"\n(?=/)", said)
     assert any("bin/mysqld:" in report and "libstdc++" in report for report in reports)
     unresolved = [report for report in reports if "not found" in report]
-    assert [report for report in unresolved if not _INCOMPLETE_UPSTREAM.match(report)] == []
+    expected = (_INCOMPLETE_UPSTREAM, _WITH_THE_ENGINES_LIBPQ)
+    assert [each for each in unresolved if not any(it.match(each) for it in expected)] == []
 
 
 def test_the_engines_clients_run(image):
@@ -59,6 +62,18 @@ def test_the_engines_clients_run(image):
         /opt/boreal/mysql/bin/mysql_tzinfo_to_sql /opt/boreal/postgresql/share/zoneinfo/UTC UTC
     """
     inside(image, "bash", "-ec", script)
+
+
+def test_its_servers_load_the_packaged_extensions(image):
+    script = f"""
+        for home in /opt/boreal/engine/postgresql-*/lib/postgresql/*; do
+            $home/bin/initdb --no-sync --pgdata=/tmp/data >/dev/null
+            echo 'show shared_preload_libraries' | $home/bin/postgres --single -D /tmp/data \
+                -c shared_preload_libraries={",".join(LIBRARIES)} postgres
+            rm -r /tmp/data
+        done
+    """
+    assert inside(image, "bash", "-ec", script).count("wal2json") >= 2
 
 
 def test_it_stays_small(image):

@@ -100,7 +100,7 @@ async def test_a_channel_that_lacks_a_bundled_version_is_an_error(arm, offer):
 
 @pytest.mark.timeout(1200)
 def test_the_libraries_cross_compile():
-    """With zig, as on a machine without a compiler. gcc's precompiled headers hide missing ones."""
+    """With zig, as on a machine without a compiler."""
     assert subprocess.call([sys.executable, _BUILD_SUPPORT / "arm.py", "--compile-only"]) == 0
 
 

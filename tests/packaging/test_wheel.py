@@ -64,6 +64,10 @@ def test_an_installed_boreal_starts_and_has_its_extensions(user):
             "current_setting('rds.force_ssl') is not null"  # defined by Boreal's extension
         )
         assert "32|2|t" in run("boreal", "psql", "--", "-At", "-c", query, **user)
+        packaged = "create extension pg_repack; create table t (id int primary key)"
+        run("boreal", "psql", "--", "-c", packaged, **user)
+        run("boreal", "pg_repack", "--no-superuser-check", "--table=t", **user)
+        assert list(user["cwd"].glob("venv/**/boreal_libraries/extensions/licenses/pg_repack-*/*"))
         run("pip", "uninstall", "--yes", "duckdb", **user)  # in `long`, another test installs it
         create = ("boreal", "integration", "create")
         refused = subprocess.run(create, capture_output=True, text=True, check=False, **user)
