@@ -1,19 +1,22 @@
 """The database server's log files, which outlive its runs and the agent's.
 
-The server appends to TYPE.log, so it never waits for the agent. At `ROTATE_AT_BYTES` the agent
-renames that file to TYPE.log.N, where N rises from 0, and deletes the oldest. A *position* is N and
-an offset in one number; TYPE.log counts as the next N. Reading blocks: do it in a thread.
+The server appends to TYPE.log, so it never waits for the agent. At `ROTATE_AT_BYTES`, and when the
+hour of its first entry has passed, the agent renames that file to TYPE.log.N, where N rises from 0,
+and deletes the oldest. A *position* is N and an offset in one number; TYPE.log counts as the next
+N. Reading blocks: do it in a thread.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
+import re
 import secrets
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import BinaryIO, Final, NoReturn
 
@@ -22,10 +25,14 @@ from boreal.errors import BadUsage
 from boreal.observability import logs
 from boreal.system.accounts import Account
 
-POSTGRESQL, ERROR, SLOW_QUERY, GENERAL = LOG_TYPES = ("postgresql", "error", "slowquery", "general")
+LOG_TYPES: Final = ("postgresql", "csvlog", "error", "slowquery", "general")
 """The types of the server's logs, under Aurora's names."""
+POSTGRESQL, CSV, ERROR, SLOW_QUERY, GENERAL = LOG_TYPES
 ROTATE_AT_BYTES: Final = 16 << 20
-ROTATED_FILES: Final = 3
+FULL_FILES_KEPT: Final = 3
+"""A log's rotated files together hold at most as much as this many full ones."""
+FILES_KEPT: Final = 72
+"""The most rotated files of one log: three days of hourly ones, as on Aurora PostgreSQL."""
 POLL_S: Final = 1.0
 _OFFSET_BITS: Final = 36
 _SETTLED_S: Final = 0.25
@@ -35,16 +42,26 @@ complete.
 _CLOSED_S: Final = 1.0
 """The time after a rotation by which processes that had the file open have written to it."""
 _ID_PREFIX: Final = "id-"
+_HOUR_S: Final = 3600
+_HEAD_BYTES: Final = 4096
+_ENTRY_TIME: Final = re.compile(rb"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d)(?:\.\d+)?(?:Z| UTC)")
 
 _log = logs.Log()
 
 
 def prepare_directory(directory: Path, account: Account) -> None:
-    """Create the directory of the logs, unless it exists, for a server of that account."""
+    """Create the directory of the logs, unless it exists, for a server of that account.
+
+    Call it before each start: it rotates the logs of an earlier hour, which no server has open.
+    """
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     if not directory_id(directory):
         (directory / f"{_ID_PREFIX}{secrets.token_hex(8)}").touch(exist_ok=False)
     account.own(directory)
+    for log in (ServerLog(directory, each) for each in LOG_TYPES):
+        with suppress(OSError):  # `rotate_if_due` will report it
+            if log.is_due():
+                log.rotate()
 
 
 def directory_id(directory: Path) -> str:
@@ -74,6 +91,18 @@ class Piece:
         return self.position + len(self.data)
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LogFile:
+    """One file of a log. Its times are Unix times."""
+
+    position: int
+    size_bytes: int
+    began_at: float
+    """The time of the file's first entry; without one, that of its last write."""
+    written_at: float
+    is_rotated: bool
+
+
 class ServerLog:
     """One of the server's logs, with its rotated files. Its methods raise OSError.
 
@@ -95,31 +124,32 @@ class ServerLog:
         return found.st_ino, found.st_size
 
     async def rotate_if_due(self) -> bool:
-        """Rotate the log if it has reached its size limit, and return whether it was. A failure is
-        logged.
-        """
+        """Rotate the log if that is due, and return whether it was. A failure is logged."""
         try:
-            if self.state()[1] < self._rotate_at_bytes:
+            if not self.is_due():
                 return False
-            await asyncio.to_thread(self._rotate)
+            await asyncio.to_thread(self.rotate)
         except OSError as error:
             _log.warning("a log was not rotated", log=self.path.name, why=str(error))
             return False
         return True
 
-    async def keep_rotating(self) -> NoReturn:
-        """Rotate the log whenever that is due, forever. The server must open the file for each
-        write.
-        """
-        while True:
-            await self.rotate_if_due()
-            await asyncio.sleep(until_beat_s(POLL_S))
+    def is_due(self) -> bool:
+        """Whether the log has reached its size limit, or began in another hour. It is cheap."""
+        if self.state()[1] >= self._rotate_at_bytes:
+            return True
+        with _open(self.path) as file:
+            began_at = _first_entry_time(file) if file else None
+        return began_at is not None and began_at // _HOUR_S != time.time() // _HOUR_S
 
-    def _rotate(self) -> None:
-        numbers = self._numbers()
-        for number in numbers[:-ROTATED_FILES]:
-            self._rotated(number).unlink(missing_ok=True)
+    def rotate(self) -> None:
+        """Rename the file that is written, and delete the oldest ones beyond the limits."""
+        numbers, kept_bytes = self._numbers(), 0
         self.path.replace(self._rotated(numbers[-1]))
+        for count, path in enumerate(map(self._rotated, reversed(numbers)), 1):
+            kept_bytes += min(path.lstat().st_size, self._rotate_at_bytes)
+            if count > FILES_KEPT or kept_bytes > FULL_FILES_KEPT * self._rotate_at_bytes:
+                path.unlink()
 
     def _rotated(self, number: int) -> Path:
         return self.path.with_name(f"{self.path.name}.{number}")
@@ -142,36 +172,36 @@ class ServerLog:
         with _open(path) as written, _open(self._rotated(number)) as rotated:
             yield rotated or written
 
-    def _files(self) -> list[tuple[int, os.stat_result]]:
-        """The number and status of each file, oldest first."""
+    def _statuses(self, oldest: int = 0) -> list[tuple[int, os.stat_result]]:
+        """The number and status of each file from the number `oldest` on, oldest first."""
         numbers, found = self._numbers(), []
-        for number in numbers:
+        for number in (each for each in numbers if each >= oldest):
             with self._opened(number, numbers[-1]) as file:
                 found += [(number, os.fstat(file.fileno()))] if file else []
         return found
 
-    def extent(self) -> tuple[int, float]:
-        """Return the total size of the log's files, and the Unix time of the last write."""
-        found = [status for _, status in self._files()]
-        return sum(x.st_size for x in found), max((x.st_mtime for x in found), default=0.0)
-
-    def position_before_end(self, distance_bytes: int) -> int:
-        """Return the position `distance_bytes` before the end of the newest file, or that file's
-        start.
-        """
-        for number, status in self._files()[-1:]:
-            return number << _OFFSET_BITS | max(0, status.st_size - distance_bytes)
-        return 0
+    def files(self) -> Iterator[LogFile]:
+        """Describe the log's files that have content, oldest first."""
+        numbers = self._numbers()
+        for number in numbers:
+            with self._opened(number, numbers[-1]) as file:
+                if file and (status := os.fstat(file.fileno())).st_size:
+                    yield LogFile(
+                        position=number << _OFFSET_BITS,
+                        size_bytes=status.st_size,
+                        began_at=_first_entry_time(file) or status.st_mtime,
+                        written_at=status.st_mtime,
+                        is_rotated=number != numbers[-1],
+                    )
 
     def read(self, position: int, most_bytes: int) -> Piece:
         """Read up to `most_bytes` from `position`, or from the next position that the log still
         has.
         """
         wanted, offset = divmod(position, 1 << _OFFSET_BITS)
-        files = self._files()
+        files = self._statuses(wanted) or self._statuses()  # the latter: somebody deleted some
         if not files:
             return Piece(position=position, settled=True)
-        files = [each for each in files if each[0] >= wanted] or files  # somebody deleted some
         number, status = files[0]
         after_gap = number != wanted or offset > status.st_size  # the latter: the machine crashed
         offset = min(offset, status.st_size) if number == wanted else 0
@@ -190,6 +220,15 @@ class ServerLog:
             has_more=not at_end or len(files) > 1,
             settled=at_end and _is_older(status.st_mtime, _SETTLED_S),
         )
+
+
+async def keep_rotating(directory: Path, *log_types: str) -> NoReturn:
+    """Rotate these logs whenever that is due. The server must open the file for each write."""
+    rotated = [ServerLog(directory, each) for each in log_types]
+    while True:
+        for log in rotated:
+            await log.rotate_if_due()
+        await asyncio.sleep(until_beat_s(POLL_S))
 
 
 class Tail:
@@ -233,6 +272,14 @@ def _open(path: Path | None) -> Iterator[BinaryIO | None]:
     finally:
         if file is not None:
             file.close()
+
+
+def _first_entry_time(file: BinaryIO) -> float | None:
+    """The Unix time of a log file's first entry; None if it has none, such as only a heading."""
+    if found := _ENTRY_TIME.search(os.pread(file.fileno(), _HEAD_BYTES, 0)):
+        with suppress(ValueError):
+            return datetime.fromisoformat(found[1].decode()).replace(tzinfo=UTC).timestamp()
+    return None
 
 
 def _is_older(unix_time: float, seconds: float) -> bool:

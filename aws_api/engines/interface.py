@@ -92,9 +92,8 @@ class Engine:
     """The engine's parameter group families, oldest first."""
     port: int
     license_model: str
-    log_file: str
     log_types: tuple[str, ...]
-    """The types of logs that can be exported to CloudWatch Logs."""
+    """The types of logs that AWS can export to CloudWatch Logs. Boreal does not write all."""
     dump_tool: str
     usernames: re.Pattern[str]
     reserved_usernames: re.Pattern[str]

@@ -171,8 +171,7 @@ ENGINE: Final = Engine(
     ),
     port=3306,
     license_model="general-public-license",
-    log_file="error/mysql-error-running.log",
-    log_types=("error", "general", "slowquery"),
+    log_types=("audit", "error", "general", "iam-db-auth-error", "instance", "slowquery"),
     dump_tool="mysqldump",
     usernames=re.compile(r"[A-Za-z]\w{0,31}", re.ASCII),
     reserved_usernames=re.compile(r"(?i)(rds|boreal_).*"),
@@ -182,6 +181,7 @@ ENGINE: Final = Engine(
 RDS_ENGINE: Final = replace(
     ENGINE,
     name="mysql",
+    log_types=tuple(each for each in ENGINE.log_types if each != "instance"),
     families=tuple(
         replace(
             each,

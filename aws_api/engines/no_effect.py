@@ -69,14 +69,13 @@ _TUNING_IN_MYSQL: Final = {
     """ binlog_max_flush_queue_time delayed_insert_limit delayed_insert_timeout delayed_queue_size
         max_delayed_threads max_insert_delayed_threads query_prealloc_size
         transaction_prealloc_size""",
-    # Any text. The audit log's filters do nothing while server_audit_logging is 0.
+    # Any text
     "": """aurora_oom_response concurrent_insert delay_key_write
         myisam_stats_method server_audit_events server_audit_excl_users server_audit_incl_users""",
     ",CRC32,NONE": "binlog_checksum",
     ",COMMIT_ORDER,WRITESET,WRITESET_SESSION": "binlog_transaction_dependency_tracking",
     ",DATABASE,LOGICAL_CLOCK": "replica_parallel_type",
     "1,0,2": "innodb_flush_log_at_trx_commit",  # every commit is durable
-    "0": "server_audit_logs_upload",
 }
 """The names of MySQL parameters that have no effect in Boreal, grouped by their allowed values in
 the form that `_table` takes.
@@ -141,6 +140,9 @@ PARAMETERS: Final[Mapping[str, Mapping[str, Parameter]]] = {
         ("apg_plan_mgmt.unapproved_plan_execution_threshold", f"0,0-{_INT_MAX}"),
         ("apg_plan_mgmt.use_plan_baselines", "0,1"),
         ("aurora_compute_plan_id", "0,1"),
+        ("log_filename", ",".join(f"postgresql.log.%Y-%m-%d{x}" for x in ("-%H%M", "-%H", ""))),
+        ("log_rotation_age", "60,1-1440"),
+        ("log_rotation_size", "100000,0-2097151"),  # public groups go below the guide's 50000
         ("rds.adaptive_autovacuum", "1,0"),
         ("rds.enable_memory_management", "1,0"),
         ("rds.force_admin_logging_level", f"disabled,warning,{_LOG_LEVELS}"),
@@ -161,7 +163,8 @@ PARAMETERS: Final[Mapping[str, Mapping[str, Parameter]]] = {
         ("aurora_enable_zdr", "1,0"),
         ("aurora_lab_mode", "0,1"),
         ("aurora_parallel_query", "0,1"),
-        ("server_audit_logging", "0"),
+        ("server_audit_logging", "0,1"),
+        ("server_audit_logs_upload", "0,1"),
         *((name, allowed) for allowed, names in _TUNING_IN_MYSQL.items() for name in names.split()),
         is_static=False,
     )

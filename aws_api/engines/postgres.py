@@ -190,8 +190,7 @@ ENGINE: Final = Engine(
     families=tuple(map(_family, majors.MAJORS.values())),
     port=5432,
     license_model="postgresql-license",
-    log_file="error/postgresql.log",
-    log_types=("postgresql",),
+    log_types=("iam-db-auth-error", "instance", "postgresql"),
     dump_tool="pg_dump",
     usernames=re.compile(r"[^\W\d_]\w{0,62}"),
     reserved_usernames=re.compile(r"(?i:rdsadmin|boreal_admin|admin|public|user|none)|(pg_|rds).*"),
@@ -201,5 +200,6 @@ ENGINE: Final = Engine(
 RDS_ENGINE: Final = replace(
     ENGINE,
     name="postgres",
+    log_types=("iam-db-auth-error", "postgresql", "upgrade"),
     families=tuple(replace(each, name=f"postgres{each.major}") for each in ENGINE.families),
 )

@@ -12,7 +12,7 @@ from typing import Final, NoReturn
 from grpc import aio
 
 from aws_api.agents import for_each_agent
-from aws_api.logs.splitting import Splitter
+from aws_api.logs.splitting import EXPORTED_TYPES, Splitter
 from aws_api.logs.store import Destination, LogStore, deliver
 from aws_api.logs.tables import Event, Tables
 from aws_api.rds.context import RdsContext
@@ -32,7 +32,7 @@ async def export_logs(context: RdsContext, store: LogStore) -> NoReturn:
     """Export the logs that each cluster asks for."""
 
     def wanted(instance: Instance) -> Hashable:
-        return frozenset(_destination(instance, each) for each in instance.monitoring.log_exports)
+        return frozenset(_destination(instance, each) for each in _exported(instance))
 
     await for_each_agent(context, "the log export", wanted, partial(export_instance, store))
 
@@ -60,6 +60,10 @@ async def forget_deleted(context: RdsContext, store: LogStore) -> NoReturn:
             await store.run(partial(Tables.keep_cursors, sources=sources))
 
 
+def _exported(instance: Instance) -> list[str]:
+    return sorted(instance.monitoring.log_exports & EXPORTED_TYPES)
+
+
 def _destination(instance: Instance, log_type: str) -> Destination:
     cluster = instance.cluster
     owner = f"instance/{instance.name}" if cluster.is_standalone else f"cluster/{cluster.name}"
@@ -75,7 +79,7 @@ def _source(instance: Instance, log_type: str) -> str:
 
 async def export_instance(store: LogStore, instance: Instance, channel: aio.Channel) -> None:
     """Export an instance's logs, starting at the stored cursors, until its agent stops."""
-    splitters = {each: Splitter(each) for each in sorted(instance.monitoring.log_exports)}
+    splitters = {each: Splitter(each) for each in _exported(instance)}
     cursors = await store.run(lambda tables: [_cursor(tables, instance, x) for x in splitters])
     call = logs_pb2_grpc.LogsStub(channel).FollowLogs(logs_pb2.FollowLogsRequest(cursors=cursors))
     try:

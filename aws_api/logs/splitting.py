@@ -18,7 +18,7 @@ _LOOKAHEAD_BYTES: Final = 1024
 """How much buffered log text is searched again for an event's start when more text arrives. It is
 more than any pattern of `_STARTS` needs.
 """
-_TIME: Final = rb"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:\.\d{6})?"
+_TIME: Final = rb"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:\.\d{3,6})?"
 _OPENED: Final = rb"/[^\n,]{1,900}+, Version: "
 """The pattern of the heading that MySQL writes each time it opens a query log."""
 _STARTS: Final = {
@@ -28,6 +28,8 @@ _STARTS: Final = {
     "general": _TIME + rb"Z\t|" + _OPENED,
 }
 """The pattern with which the first line of an event begins, by log type."""
+EXPORTED_TYPES: Final = frozenset(_STARTS)
+"""The log types that instances write. An export of another type has no events."""
 _EVENT_TIME: Final = re.compile(rb"(?:# Time: )?(" + _TIME + rb")")
 
 

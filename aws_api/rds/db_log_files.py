@@ -1,14 +1,14 @@
-"""Handlers for an instance's log files. A marker is a position in a log.
+"""Handlers for an instance's log files, which its agent serves. A marker is a position in a log.
 
-The agent serves them. Only the main log of a local instance is read from its file: that has the
-agent's lines too, and can be read while the instance is stopped.
+The agent rotates a log each hour and also by size, so one of Aurora's hourly files may consist of
+several of the agent's.
 """
 
 from __future__ import annotations
 
-import asyncio
-from dataclasses import dataclass
-from pathlib import Path
+from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import asynccontextmanager
+from datetime import UTC, datetime
 from typing import Final
 
 from aws_api import paging
@@ -16,123 +16,134 @@ from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.resources import Instance
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError
-from boreal.observability import log_files
 from boreal.rpc.edge import calling
 from boreal.rpc.generated import logs_pb2, logs_pb2_grpc
+
+type _Parts = Sequence[logs_pb2.ServerLogFile]
 
 _PORTION_BYTES: Final = 1 << 20
 _TIMEOUT_S: Final = 5.0
 _NOT_READY: Final = "DBInstanceNotReadyFault"
-_QUERY_LOGS: Final = {
+_MYSQL_FILES: Final = {
+    "error": "error/mysql-error-running.log",
     "general": "general/mysql-general.log",
     "slowquery": "slowquery/mysql-slowquery.log",
 }
+"""The name of the file that MySQL is writing, by log type. A rotated file has its hour appended."""
+_ERROR_BUFFER: Final = "error/mysql-error.log"
+"""The file from which Aurora moves errors to the running log. Here they go there at once."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _Portion:
-    """A portion of a log file, with the whole file's size and the time of its last write."""
-
-    start: int
-    content: bytes
-    has_more: bool
-    size_bytes: int
-    written_ms: int
+def _name(instance: Instance, file: logs_pb2.ServerLogFile) -> str:
+    began = datetime.fromtimestamp(file.began_unix_ms / 1000, UTC)
+    if name := _MYSQL_FILES.get(file.log_type):
+        return f"{name}.{began:%Y-%m-%d.%H}" if file.is_rotated else name
+    minutes = "" if instance.cluster.is_standalone else "00"
+    suffix = ".csv" if file.log_type == "csvlog" else ""
+    return f"error/postgresql.log.{began:%Y-%m-%d-%H}{minutes}{suffix}"
 
 
-def _log_types(instance: Instance) -> dict[str, str]:
-    """The type of each of an instance's logs, by the log file's name."""
-    engine = instance.cluster.engine
-    return {_QUERY_LOGS.get(each, engine.log_file): each for each in engine.log_types}
+def _by_name(instance: Instance, files: Iterable[logs_pb2.ServerLogFile]) -> dict[str, _Parts]:
+    """Group the agent's files under Aurora's names. An empty part stands for an empty file."""
+    named: dict[str, _Parts] = {}
+    newest = {}
+    for file in files:
+        name = _name(instance, file)
+        named[name], newest[file.log_type] = [*named.get(name, ()), file], file
+    for log_type in newest.keys() & _MYSQL_FILES.keys():
+        last = newest[log_type]
+        empty = logs_pb2.ServerLogFile(position=_end(last), written_unix_ms=last.written_unix_ms)
+        named.setdefault(_MYSQL_FILES[log_type], [empty])
+        if log_type == "error":
+            named[_ERROR_BUFFER] = [empty]
+    return named
 
 
-async def _read(context: RdsContext, instance: Instance, name: str, start: int | None) -> _Portion:
-    """Read part of an instance's log file: from `start` on, or its end if `start` is None."""
-    placed = instance.cluster.state.placement.instances.get(instance.spec.name)
-    path = Path(placed.log_path if placed else "")
-    if name == instance.cluster.engine.log_file and await asyncio.to_thread(path.is_file):
-        return await asyncio.to_thread(_read_file, path, start)
+def _end(file: logs_pb2.ServerLogFile) -> int:
+    return file.position + file.size_bytes
+
+
+@asynccontextmanager
+async def _agent(
+    context: RdsContext, instance: Instance
+) -> AsyncIterator[logs_pb2_grpc.LogsAsyncStub]:
+    """Connect to an instance's agent. A failure, also of a call, is raised as AwsError."""
     for state in instance.cluster.state.instances:
         if state.name == instance.spec.name and state.alive and state.agent_address:
-            request = logs_pb2.ReadLogRequest(log_type=_log_types(instance)[name], position=start)
-            try:
-                return await _ask_agent(context, state.agent_address, request)
-            except BorealError as error:
-                raise AwsError(_NOT_READY, f"{instance.name}: {error.message}") from error
-    raise AwsError(
-        _NOT_READY,
-        f"{instance.name} is not running, so its {name} cannot be read. For instances in "
-        "containers, see `kubectl logs` or `docker logs`.",
-    )
+            break
+    else:
+        raise AwsError(
+            _NOT_READY,
+            f"{instance.name} is not running, so its logs cannot be read. See `boreal logs`, or "
+            "for instances in containers `kubectl logs` or `docker logs`.",
+        )
+    try:
+        async with context.control.open_channel(state.agent_address) as channel:
+            with calling("its agent", "read a log"):
+                yield logs_pb2_grpc.LogsStub(channel)
+    except BorealError as error:
+        raise AwsError(_NOT_READY, f"{instance.name}: {error.message}") from error
 
 
-def _read_file(path: Path, start: int | None) -> _Portion:
-    held = log_files.extent(path)
-    offset = held.stop - _PORTION_BYTES if start is None else start
-    content, end = log_files.read(path, offset, _PORTION_BYTES)
-    return _Portion(
-        start=end - len(content),  # an offset that was rotated away reads from the oldest byte
-        content=content,
-        has_more=end < held.stop,
-        size_bytes=len(held),
-        written_ms=round(path.stat().st_mtime * 1000),
-    )
+async def _list(context: RdsContext, instance: Instance) -> _Parts:
+    async with _agent(context, instance) as agent:
+        return (await agent.ListLogFiles(logs_pb2.ListLogFilesRequest(), timeout=_TIMEOUT_S)).files
 
 
-async def _ask_agent(
-    context: RdsContext, address: str, request: logs_pb2.ReadLogRequest
-) -> _Portion:
-    async with context.control.open_channel(address) as channel:
-        with calling("its agent", "read a log"):
-            found = await logs_pb2_grpc.LogsStub(channel).ReadLog(request, timeout=_TIMEOUT_S)
-    return _Portion(
-        start=found.piece.start.position,
-        content=found.piece.data,
-        has_more=found.has_more,
-        size_bytes=found.size_bytes,
-        written_ms=found.written_unix_ms,
-    )
+async def _read(
+    context: RdsContext, instance: Instance, part: logs_pb2.ServerLogFile, start: int
+) -> bytes:
+    """Read a portion of one of the agent's files. It is empty if the file was deleted meanwhile."""
+    request = logs_pb2.ReadLogRequest(log_type=part.log_type, position=start)
+    async with _agent(context, instance) as agent:
+        piece = await agent.ReadLog(request, timeout=_TIMEOUT_S)
+    return piece.data[: _end(part) - start] if piece.start.position == start else b""
 
 
 async def describe_all(context: RdsContext, parameters: Parameters) -> Result:
-    """Handle DescribeDBLogFiles: list the main log, and the readable query logs with content."""
+    """Handle DescribeDBLogFiles."""
     instance = await context.instance(parameters["DBInstanceIdentifier"])
-    main = instance.cluster.engine.log_file
-    found = {main: await _read(context, instance, main, None)}
-    for name in sorted(_log_types(instance).keys() - {main}):
-        try:
-            portion = await _read(context, instance, name, None)
-        except AwsError:  # a local instance that is stopped
-            break
-        found |= {name: portion} if portion.size_bytes else {}
-    return {
-        "DescribeDBLogFiles": [
-            {"LogFileName": name, "LastWritten": each.written_ms, "Size": each.size_bytes}
-            for name, each in found.items()
-            if parameters.get("FilenameContains", "") in name
-            and each.written_ms >= parameters.get("FileLastWritten", 0)
-            and each.size_bytes >= parameters.get("FileSize", 0)
-        ]
-    }
+    found = []
+    for name, parts in sorted(_by_name(instance, await _list(context, instance)).items()):
+        written_ms, size_bytes = parts[-1].written_unix_ms, sum(x.size_bytes for x in parts)
+        if (
+            parameters.get("FilenameContains", "") in name
+            and written_ms >= parameters.get("FileLastWritten", 0)
+            and size_bytes >= parameters.get("FileSize", 0)
+        ):
+            found.append({"LogFileName": name, "LastWritten": written_ms, "Size": size_bytes})
+    return {"DescribeDBLogFiles": found}
 
 
 async def download(context: RdsContext, parameters: Parameters) -> Result:
     """Handle DownloadDBLogFilePortion. NumberOfLines without a marker gives the last lines."""
     instance = await context.instance(parameters["DBInstanceIdentifier"])
-    name, known = parameters["LogFileName"], _log_types(instance)
-    if name not in known:
-        message = f"There is no log file {name}; there is {', '.join(known)}."
+    name, marker = parameters["LogFileName"], parameters.get("Marker")
+    position = paging.number(marker, "InvalidParameterValue")
+    most_lines: int = parameters.get("NumberOfLines", 0)
+    files = await _list(context, instance)
+    if not (parts := _by_name(instance, files).get(name)):
+        message = f"{instance.name} has no log file {name[:200]}. DescribeDBLogFiles lists them."
         raise AwsError("DBLogFileNotFoundFault", message)
-    marker, lines = parameters.get("Marker"), parameters.get("NumberOfLines")
-    start = paging.number(marker, "InvalidParameterValue") if marker or not lines else None
-    portion = await _read(context, instance, name, start)
-    content, length = portion.content, len(portion.content)
-    if lines:
-        parts = content.splitlines(keepends=True)
-        content = b"".join(parts[:lines] if marker else parts[-lines:])
-        length = len(content) if marker else length
+    if position and name in _MYSQL_FILES.values():  # a marker outlasts the file's rotation
+        parts = [file for file in files if _MYSQL_FILES.get(file.log_type) == name]
+    wants_end = most_lines and not marker
+    if wants_end:
+        position = max(parts[-1].position, _end(parts[-1]) - _PORTION_BYTES)
+    content = b""
+    if part := next((x for x in parts if x.size_bytes and position < _end(x)), None):
+        position = max(position, part.position)
+        content = await _read(context, instance, part, position)
+        lines = content.splitlines(keepends=True)
+        if position + len(content) < _end(part) and lines[1:]:
+            lines.pop()  # it may end within a character
+        if wants_end:
+            position += sum(map(len, lines[:-most_lines]))
+            lines = lines[-most_lines:]
+        content = b"".join(lines[: most_lines or None])
+    position += len(content)
     return {
         "LogFileData": content.decode(errors="replace"),
-        "Marker": str(portion.start + length),
-        "AdditionalDataPending": portion.has_more or length < len(portion.content),
+        "Marker": str(position),
+        "AdditionalDataPending": part is not None and position < _end(parts[-1]),
     }

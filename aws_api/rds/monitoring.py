@@ -44,12 +44,6 @@ _RETENTION_DAYS: Final = frozenset({7, *range(31, 24 * 31, 31), 731})
 _INTERVALS_S: Final = (0, 1, 5, 10, 15, 30, 60)
 _MAX_KEY_CHARACTERS: Final = 2048
 _ROLE_ARN: Final = re.compile(r"arn:aws:iam::\d{12}:role/[!-~]{1,576}", re.ASCII)
-_MISSING_LOGS: Final = {
-    "audit": "Boreal has no audit plugin. MySQL's general log has every statement.",
-    "instance": "Boreal has no instance log. DescribeEvents shows what happened to an instance.",
-    "iam-db-auth-error": "Refused IAM logins are in the postgresql or error log.",
-}
-"""The log types of Aurora that Boreal lacks, each with the explanation for its error message."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -183,9 +177,8 @@ def _exports(present: Options, parameters: Options, engine: Engine) -> dict[str,
     enabled = {*parameters.get(_ENABLE_EXPORTS, ()), *change.get("EnableLogTypes", ())}
     disabled = set(change.get("DisableLogTypes", ()))
     for kind in sorted((enabled | disabled) - {*engine.log_types}):
-        reason = f" {_MISSING_LOGS[kind]}" if kind in _MISSING_LOGS else ""
         raise _combination(
-            f"You cannot use the log type '{kind[:64]}' with {engine.name}.{reason} The supported "
+            f"You cannot use the log type '{kind[:64]}' with {engine.name}. The supported "
             f"types are: {', '.join(engine.log_types)}."
         )
     if both := enabled & disabled:

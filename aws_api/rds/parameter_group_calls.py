@@ -26,7 +26,9 @@ from aws_api.records import Group
 from aws_api.refusals.parameter_groups import (
     DEFAULT_GROUP,
     IMMEDIATE_STATIC,
+    LOG_LINE_PREFIXES,
     MOST_PARAMETERS,
+    OTHER_LOG_LINE_PREFIX,
     TOO_MANY_PARAMETERS,
 )
 from aws_api.wire.errors import AwsError
@@ -130,6 +132,7 @@ class ParameterGroups:
         chosen = {_name_of(each): each.get("ParameterValue", "") for each in given}
         settings = no_effect.check(_engine_of(group), chosen)
         await asyncio.to_thread(_parameters_of(context, group).check, group.values, settings)
+        _check_log_line_prefix(context, chosen)
         await _check_methods(context, replace(group, values={**group.values, **chosen}), methods)
         await change_group(context, self._kind, parameters[self._name], chosen, methods, ())
         return {self._name: plain(parameters[self._name])}
@@ -185,6 +188,16 @@ def _methods(context: RdsContext, given: Collection[Parameters]) -> dict[str, st
                 f"The ApplyMethod of {name} is {IMMEDIATE} or {PENDING_REBOOT}, not {method!r}.",
             )
     return methods
+
+
+def _check_log_line_prefix(context: RdsContext, chosen: Mapping[str, str]) -> None:
+    """Raise AwsError for a prefix that Aurora lacks. AWS's guide omits the last colon of one."""
+    prefix = chosen.get("log_line_prefix", LOG_LINE_PREFIXES[0])
+    if prefix not in {*LOG_LINE_PREFIXES, LOG_LINE_PREFIXES[-1].removesuffix(":")}:
+        OTHER_LOG_LINE_PREFIX.enforce(
+            f"log_line_prefix can only be {' or '.join(map(repr, LOG_LINE_PREFIXES))}.",
+            like_aurora=context.like_aurora(),
+        )
 
 
 async def _check_methods(context: RdsContext, group: Group, methods: Mapping[str, str]) -> None:

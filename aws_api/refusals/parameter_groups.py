@@ -7,6 +7,7 @@ from typing import Final
 from aws_api.refusals import Refusal
 
 MOST_PARAMETERS: Final = 20
+LOG_LINE_PREFIXES: Final = ("%t:%r:%u@%d:[%p]:", "%m:%r:%u@%d:[%p]:%l:%e:%s:%v:%x:%c:%q%a:")
 
 IMMEDIATE_STATIC: Final = Refusal(
     what="`ApplyMethod=immediate` for a static parameter, which is Terraform's default",
@@ -23,5 +24,10 @@ DEFAULT_GROUP: Final = Refusal(
     code="InvalidParameterValue",
     source="https://docs.aws.amazon.com/AmazonRDS/latest/AuroraUserGuide/USER_WorkingWithDBClusterParamGroups.html",
 )
+OTHER_LOG_LINE_PREFIX: Final = Refusal(
+    what="a `log_line_prefix` other than [Aurora's two](logs.md#parameters)",
+    code="InvalidParameterValue",
+    source="https://docs.aws.amazon.com/AmazonRDS/latest/AuroraUserGuide/USER_LogAccess.Concepts.PostgreSQL.overview.parameter-groups.html",
+)
 
-REFUSALS: Final = (IMMEDIATE_STATIC, TOO_MANY_PARAMETERS, DEFAULT_GROUP)
+REFUSALS: Final = (IMMEDIATE_STATIC, TOO_MANY_PARAMETERS, DEFAULT_GROUP, OTHER_LOG_LINE_PREFIX)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import json
+import re
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from nicegui import ui
 
-from boreal.client.aws import AwsClient
+from boreal.client.aws import AwsClient, AwsRefusal
 from boreal.errors import BadUsage
 from boreal.rpc.generated.control_pb2 import Event
 from boreal_console.commands import Action, AwsCommand
@@ -136,29 +136,24 @@ def _file(client: AwsClient, cluster: Mapping[str, Any], containing: str) -> lis
     if not (members := sorted(cluster["DBClusterMembers"], key=lambda x: not x["IsClusterWriter"])):
         return []
     instance = {"DBInstanceIdentifier": members[0]["DBInstanceIdentifier"]}
-    files = client.every_page("rds", "describe_db_log_files", **instance)["DescribeDBLogFiles"]
-    if not (names := [x["LogFileName"] for x in files if x["LogFileName"].startswith("error/")]):
+    try:
+        files = client.every_page("rds", "describe_db_log_files", **instance)["DescribeDBLogFiles"]
+    except AwsRefusal as refusal:
+        if not refusal.aws_code.startswith("DBInstanceNotReady"):
+            raise
+        return [_Line(text=refusal.message)]
+    main = [x for x in files if x["Size"] and re.fullmatch(r"error/.*(?<!\.csv)", x["LogFileName"])]
+    if not main:
         return []
     answer = client.call(
         "rds",
         "download_db_log_file_portion",
         **instance,
-        LogFileName=names[0],
+        LogFileName=max(main, key=lambda x: x["LastWritten"])["LogFileName"],
         NumberOfLines=10_000 if containing else _MOST_LINES,
     )
     lines = reversed(answer.get("LogFileData", "").splitlines())
-    return [_Line(text=x) for x in map(_readable, lines) if containing in x][:_MOST_LINES]
-
-
-def _readable(line: str) -> str:
-    """Reformat an agent's JSON log line like the server's, time first. Other lines stay."""
-    try:
-        fields = dict(json.loads(line))
-        at, level, event = (str(fields.pop(name)) for name in ("timestamp", "level", "event"))
-    except ValueError, TypeError, KeyError, RecursionError:
-        return line
-    rest = " ".join(f"{name}={value}" for name, value in fields.items() if name != "process")
-    return f"{at[:23].replace('T', ' ')} UTC agent {level.upper()}:  {event}  {rest}"
+    return [_Line(text=x) for x in lines if containing in x][:_MOST_LINES]
 
 
 def _exported(client: AwsClient, group: str, selection: Selection) -> tuple[list[_Line], bool]:

@@ -16,7 +16,7 @@ from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import BadUsage
 from boreal.rpc.generated import logs_pb2, logs_pb2_grpc
 from compute_node.monitoring import os_metrics
-from compute_node.server_logs import POLL_S, Piece, ServerLog, Tail, directory_id
+from compute_node.server_logs import LOG_TYPES, POLL_S, Piece, ServerLog, Tail, directory_id
 from compute_node.usage import UsageMeter
 
 _Context = aio.ServicerContext[Any, Any]
@@ -65,24 +65,35 @@ class LogsService(logs_pb2_grpc.LogsServicer):
                     return
                 await self._sleep(until_beat_s(POLL_S))
 
+    async def ListLogFiles(
+        self, request: logs_pb2.ListLogFilesRequest, context: _Context
+    ) -> logs_pb2.ListLogFilesResponse:
+        """List the files of all logs."""
+        return logs_pb2.ListLogFilesResponse(files=await asyncio.to_thread(self._files))
+
+    def _files(self) -> list[logs_pb2.ServerLogFile]:
+        return [
+            logs_pb2.ServerLogFile(
+                log_type=log_type,
+                position=file.position,
+                size_bytes=file.size_bytes,
+                began_unix_ms=int(file.began_at * 1000),
+                written_unix_ms=int(file.written_at * 1000),
+                is_rotated=file.is_rotated,
+            )
+            for log_type in LOG_TYPES
+            for file in ServerLog(self._directory, log_type).files()
+        ]
+
     async def ReadLog(
         self, request: logs_pb2.ReadLogRequest, context: _Context
-    ) -> logs_pb2.ReadLogResponse:
-        """Read one piece of a log, from the requested position or else at its end."""
+    ) -> logs_pb2.ServerLogPiece:
+        """Read one piece of a log."""
         return await asyncio.to_thread(self._read, request)
 
-    def _read(self, request: logs_pb2.ReadLogRequest) -> logs_pb2.ReadLogResponse:
-        log, position = ServerLog(self._directory, request.log_type), request.position
-        if not request.HasField("position"):
-            position = log.position_before_end(_PORTION_BYTES)
-        piece = log.read(position, _PORTION_BYTES)
-        size_bytes, written_at = log.extent()
-        return logs_pb2.ReadLogResponse(
-            piece=_to_wire(piece, request.log_type, directory_id(self._directory)),
-            has_more=piece.has_more,
-            size_bytes=size_bytes,
-            written_unix_ms=round(written_at * 1000),
-        )
+    def _read(self, request: logs_pb2.ReadLogRequest) -> logs_pb2.ServerLogPiece:
+        piece = ServerLog(self._directory, request.log_type).read(request.position, _PORTION_BYTES)
+        return _to_wire(piece, request.log_type, directory_id(self._directory))
 
     async def StreamOsMetrics(
         self, request: logs_pb2.StreamOsMetricsRequest, context: _Context

@@ -381,7 +381,6 @@ def _placement(config: ClusterConfig) -> Placement:
         stopped = processes.status(entry.name).state is ProcessState.STOPPED
         instance.started = not stopped and not instance.suspended
         instance.restarts = entry.restarts
-        instance.log_path = str(processes.log_path(entry.name))
     if config.fleet.exposure.is_external:
         _restrict_to_one_address(placement, config)
     return placement

@@ -219,7 +219,7 @@ _INNODB = (
     _number("innodb_thread_concurrency", 0, 0, 256, "Most threads in InnoDB; 0: no limit."),
 )
 _LOGS = (
-    _text("log_output", "FILE", "FILE NONE", "Where the query logs go. There are no log tables."),
+    _text("log_output", "FILE", "FILE TABLE NONE", "Where the general and slow query logs go."),
     _flag("general_log", 0, "Logs every statement."),
     _flag("slow_query_log", 0, "Logs statements that exceed long_query_time."),
     replace(_number("long_query_time", 10, 0, _YEAR_S, "Seconds of a slow query."), kind="float"),

@@ -66,7 +66,7 @@ _REASONS: Final = (
     (r".*encrypt.*|keyring.*", "the volume is encrypted instead"),
     (r"ssl_.*|tls_.*", "instances use Boreal's certificates: see docs/connecting.md"),
     (
-        r".*(dir|directory|directories|_file|_path)|plugin.*|log_(error|output)|secure_file_priv",
+        r".*(dir|directory|directories|_file|_path)|plugin.*|log_error|secure_file_priv",
         "an instance's files are where Boreal lays them out",
     ),
     (
@@ -154,10 +154,7 @@ def value_of(name: str, text: str, size: Size) -> Value:
         case "list":
             value = _list(parameter, text)
     if value is None:
-        why = ", because an instance has no log tables" if name == "log_output" else ""
-        raise BadUsage(
-            f"{name} cannot be {text[:100]!r}: allowed values are {parameter.allowed}{why}"
-        )
+        raise BadUsage(f"{name} cannot be {text[:100]!r}: allowed values are {parameter.allowed}")
     return value
 
 

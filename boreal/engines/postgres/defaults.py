@@ -61,7 +61,6 @@ _OF_BOREAL: Final = {
     "dynamic_shared_memory_type": "mmap",
     "logging_collector": "off",
     "log_file_mode": "0600",
-    "log_line_prefix": "%m [%p] %b ",
 }
 PREWARM: Final = {"pg_prewarm.autoprewarm": "on", "pg_prewarm.autoprewarm_interval": "60"}
 """The default settings for a build that has pg_prewarm."""

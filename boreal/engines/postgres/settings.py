@@ -62,6 +62,14 @@ _NAME = re.compile(rf"{_IDENTIFIER}(\.{_IDENTIFIER})?")
 """The setting names that postgresql.conf can hold (guc-file.l). SET and `postgres -c` accept
 more.
 """
+_LOG_DESTINATIONS = re.compile(r"(stderr|csvlog)( *, *(stderr|csvlog))?", re.IGNORECASE)
+_PARSERS: Mapping[str, Callable[[str], object]] = MappingProxyType(
+    {
+        RPO_SETTING: parse_rpo,
+        SCALE_DOWN_SETTING: parse_scale_down,
+        EVICTION_SETTING: parse_eviction_limit,
+    }
+)
 _ON, _OFF = ("1", "on", "true", "yes"), ("0", "off", "false", "no")
 _FLAGS = (
     FORCE_SSL,
@@ -133,7 +141,7 @@ _RESERVED: Mapping[str, str] = MappingProxyType(
         "synchronous_standby_names": _COMMITS,
         **dict.fromkeys(("config_file", "data_directory", "hba_file", "ident_file"), _PATHS),
         **dict.fromkeys(("external_pid_file", "dynamic_shared_memory_type"), _PATHS),
-        **dict.fromkeys(("logging_collector", "log_destination", "log_directory"), _PATHS),
+        **dict.fromkeys(("logging_collector", "log_directory"), _PATHS),
         **dict.fromkeys(("ignore_checksum_failure", "ignore_invalid_pages"), _CORRUPTION),
         **dict.fromkeys(("zero_damaged_pages", "ignore_system_indexes"), _CORRUPTION),
         **dict.fromkeys(("allow_system_table_mods", "allow_in_place_tablespaces"), _CORRUPTION),
@@ -204,12 +212,10 @@ def admit(chosen: Mapping[str, str]) -> None:
             raise BadUsage(f"{name} cannot be a role of Boreal itself; name the master user")
         if name.lower() == LOGIN_METHODS and value.lower() not in {"md5+scram", "scram"}:
             raise BadUsage(f"{name} is md5+scram or scram, not {value!r}")
-        if name.lower() == RPO_SETTING:
-            parse_rpo(value)
-        if name.lower() == SCALE_DOWN_SETTING:
-            parse_scale_down(value)
-        if name.lower() == EVICTION_SETTING:
-            parse_eviction_limit(value)
+        if name.lower() == "log_destination" and not _LOG_DESTINATIONS.fullmatch(value):
+            raise BadUsage(f"{name} takes stderr and csvlog, as on Aurora, not {value[:100]!r}")
+        if parse_value := _PARSERS.get(name.lower()):
+            parse_value(value)
     tls_settings.check({name.lower(): value for name, value in chosen.items()})
 
 

@@ -2211,7 +2211,6 @@ class InstancePlacement(_message.Message):
     HOST_FIELD_NUMBER: _builtins.int
     STARTED_FIELD_NUMBER: _builtins.int
     RESTARTS_FIELD_NUMBER: _builtins.int
-    LOG_PATH_FIELD_NUMBER: _builtins.int
     SUSPENDED_FIELD_NUMBER: _builtins.int
     PORT_FIELD_NUMBER: _builtins.int
     ZONE_FIELD_NUMBER: _builtins.int
@@ -2221,8 +2220,6 @@ class InstancePlacement(_message.Message):
     """its process, container or pod exists, or will be restarted"""
     restarts: _builtins.int
     """InstanceSpec.restarts as of its last start"""
-    log_path: _builtins.str
-    """local runtime only"""
     suspended: _builtins.bool
     """stopped behind the catalog's back, as by a fault injection; it stays so"""
     port: _builtins.int
@@ -2235,14 +2232,13 @@ class InstancePlacement(_message.Message):
         host: _builtins.str = ...,
         started: _builtins.bool = ...,
         restarts: _builtins.int = ...,
-        log_path: _builtins.str = ...,
         suspended: _builtins.bool = ...,
         port: _builtins.int = ...,
         zone: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["host", b"host", "log_path", b"log_path", "port", b"port", "restarts", b"restarts", "started", b"started", "suspended", b"suspended", "zone", b"zone"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["host", b"host", "port", b"port", "restarts", b"restarts", "started", b"started", "suspended", b"suspended", "zone", b"zone"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

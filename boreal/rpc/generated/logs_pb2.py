@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1f\x62oreal/rpc/generated/logs.proto\x12\tboreal.v2\"E\n\tLogCursor\x12\x10\n\x08log_type\x18\x01 \x01(\t\x12\x14\n\x0c\x64irectory_id\x18\x02 \x01(\t\x12\x10\n\x08position\x18\x03 \x01(\x04\":\n\x11\x46ollowLogsRequest\x12%\n\x07\x63ursors\x18\x01 \x03(\x0b\x32\x14.boreal.v2.LogCursor\"g\n\x0eServerLogPiece\x12#\n\x05start\x18\x01 \x01(\x0b\x32\x14.boreal.v2.LogCursor\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x12\x11\n\tafter_gap\x18\x03 \x01(\x08\x12\x0f\n\x07settled\x18\x04 \x01(\x08\"F\n\x0eReadLogRequest\x12\x10\n\x08log_type\x18\x01 \x01(\t\x12\x15\n\x08position\x18\x02 \x01(\x04H\x00\x88\x01\x01\x42\x0b\n\t_position\"z\n\x0fReadLogResponse\x12(\n\x05piece\x18\x01 \x01(\x0b\x32\x19.boreal.v2.ServerLogPiece\x12\x10\n\x08has_more\x18\x02 \x01(\x08\x12\x12\n\nsize_bytes\x18\x03 \x01(\x04\x12\x17\n\x0fwritten_unix_ms\x18\x04 \x01(\x03\",\n\x16StreamOsMetricsRequest\x12\x12\n\ninterval_s\x18\x01 \x01(\r\".\n\tOsMetrics\x12\x0f\n\x07unix_ms\x18\x01 \x01(\x03\x12\x10\n\x08\x64ocument\x18\x02 \x01(\t2\xdf\x01\n\x04Logs\x12G\n\nFollowLogs\x12\x1c.boreal.v2.FollowLogsRequest\x1a\x19.boreal.v2.ServerLogPiece0\x01\x12@\n\x07ReadLog\x12\x19.boreal.v2.ReadLogRequest\x1a\x1a.boreal.v2.ReadLogResponse\x12L\n\x0fStreamOsMetrics\x12!.boreal.v2.StreamOsMetricsRequest\x1a\x14.boreal.v2.OsMetrics0\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1f\x62oreal/rpc/generated/logs.proto\x12\tboreal.v2\"E\n\tLogCursor\x12\x10\n\x08log_type\x18\x01 \x01(\t\x12\x14\n\x0c\x64irectory_id\x18\x02 \x01(\t\x12\x10\n\x08position\x18\x03 \x01(\x04\":\n\x11\x46ollowLogsRequest\x12%\n\x07\x63ursors\x18\x01 \x03(\x0b\x32\x14.boreal.v2.LogCursor\"g\n\x0eServerLogPiece\x12#\n\x05start\x18\x01 \x01(\x0b\x32\x14.boreal.v2.LogCursor\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x12\x11\n\tafter_gap\x18\x03 \x01(\x08\x12\x0f\n\x07settled\x18\x04 \x01(\x08\"\x15\n\x13ListLogFilesRequest\"?\n\x14ListLogFilesResponse\x12\'\n\x05\x66iles\x18\x01 \x03(\x0b\x32\x18.boreal.v2.ServerLogFile\"\x8b\x01\n\rServerLogFile\x12\x10\n\x08log_type\x18\x01 \x01(\t\x12\x10\n\x08position\x18\x02 \x01(\x04\x12\x12\n\nsize_bytes\x18\x03 \x01(\x04\x12\x15\n\rbegan_unix_ms\x18\x04 \x01(\x03\x12\x17\n\x0fwritten_unix_ms\x18\x05 \x01(\x03\x12\x12\n\nis_rotated\x18\x06 \x01(\x08\"4\n\x0eReadLogRequest\x12\x10\n\x08log_type\x18\x01 \x01(\t\x12\x10\n\x08position\x18\x02 \x01(\x04\",\n\x16StreamOsMetricsRequest\x12\x12\n\ninterval_s\x18\x01 \x01(\r\".\n\tOsMetrics\x12\x0f\n\x07unix_ms\x18\x01 \x01(\x03\x12\x10\n\x08\x64ocument\x18\x02 \x01(\t2\xaf\x02\n\x04Logs\x12G\n\nFollowLogs\x12\x1c.boreal.v2.FollowLogsRequest\x1a\x19.boreal.v2.ServerLogPiece0\x01\x12O\n\x0cListLogFiles\x12\x1e.boreal.v2.ListLogFilesRequest\x1a\x1f.boreal.v2.ListLogFilesResponse\x12?\n\x07ReadLog\x12\x19.boreal.v2.ReadLogRequest\x1a\x19.boreal.v2.ServerLogPiece\x12L\n\x0fStreamOsMetrics\x12!.boreal.v2.StreamOsMetricsRequest\x1a\x14.boreal.v2.OsMetrics0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -37,14 +37,18 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_FOLLOWLOGSREQUEST']._serialized_end=175
   _globals['_SERVERLOGPIECE']._serialized_start=177
   _globals['_SERVERLOGPIECE']._serialized_end=280
-  _globals['_READLOGREQUEST']._serialized_start=282
-  _globals['_READLOGREQUEST']._serialized_end=352
-  _globals['_READLOGRESPONSE']._serialized_start=354
-  _globals['_READLOGRESPONSE']._serialized_end=476
-  _globals['_STREAMOSMETRICSREQUEST']._serialized_start=478
-  _globals['_STREAMOSMETRICSREQUEST']._serialized_end=522
-  _globals['_OSMETRICS']._serialized_start=524
-  _globals['_OSMETRICS']._serialized_end=570
-  _globals['_LOGS']._serialized_start=573
-  _globals['_LOGS']._serialized_end=796
+  _globals['_LISTLOGFILESREQUEST']._serialized_start=282
+  _globals['_LISTLOGFILESREQUEST']._serialized_end=303
+  _globals['_LISTLOGFILESRESPONSE']._serialized_start=305
+  _globals['_LISTLOGFILESRESPONSE']._serialized_end=368
+  _globals['_SERVERLOGFILE']._serialized_start=371
+  _globals['_SERVERLOGFILE']._serialized_end=510
+  _globals['_READLOGREQUEST']._serialized_start=512
+  _globals['_READLOGREQUEST']._serialized_end=564
+  _globals['_STREAMOSMETRICSREQUEST']._serialized_start=566
+  _globals['_STREAMOSMETRICSREQUEST']._serialized_end=610
+  _globals['_OSMETRICS']._serialized_start=612
+  _globals['_OSMETRICS']._serialized_end=658
+  _globals['_LOGS']._serialized_start=661
+  _globals['_LOGS']._serialized_end=964
 # @@protoc_insertion_point(module_scope)

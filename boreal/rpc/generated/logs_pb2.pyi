@@ -28,7 +28,7 @@ class LogCursor(_message.Message):
     DIRECTORY_ID_FIELD_NUMBER: _builtins.int
     POSITION_FIELD_NUMBER: _builtins.int
     log_type: _builtins.str
-    """postgresql, error, slowquery or general."""
+    """postgresql, csvlog, error, slowquery or general."""
     directory_id: _builtins.str
     """Identifies the directory of the logs. Another directory is read from its oldest byte."""
     position: _builtins.int
@@ -102,6 +102,77 @@ class ServerLogPiece(_message.Message):
 Global___ServerLogPiece: _TypeAlias = ServerLogPiece  # noqa: Y015
 
 @_typing.final
+class ListLogFilesRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListLogFilesRequest: _TypeAlias = ListLogFilesRequest  # noqa: Y015
+
+@_typing.final
+class ListLogFilesResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FILES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def files(self) -> _containers.RepeatedCompositeFieldContainer[Global___ServerLogFile]: ...
+    def __init__(
+        self,
+        *,
+        files: _abc.Iterable[Global___ServerLogFile] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["files", b"files"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListLogFilesResponse: _TypeAlias = ListLogFilesResponse  # noqa: Y015
+
+@_typing.final
+class ServerLogFile(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LOG_TYPE_FIELD_NUMBER: _builtins.int
+    POSITION_FIELD_NUMBER: _builtins.int
+    SIZE_BYTES_FIELD_NUMBER: _builtins.int
+    BEGAN_UNIX_MS_FIELD_NUMBER: _builtins.int
+    WRITTEN_UNIX_MS_FIELD_NUMBER: _builtins.int
+    IS_ROTATED_FIELD_NUMBER: _builtins.int
+    log_type: _builtins.str
+    position: _builtins.int
+    """Of its first byte."""
+    size_bytes: _builtins.int
+    began_unix_ms: _builtins.int
+    """The time of its first entry; without one, that of its last write."""
+    written_unix_ms: _builtins.int
+    is_rotated: _builtins.bool
+    def __init__(
+        self,
+        *,
+        log_type: _builtins.str = ...,
+        position: _builtins.int = ...,
+        size_bytes: _builtins.int = ...,
+        began_unix_ms: _builtins.int = ...,
+        written_unix_ms: _builtins.int = ...,
+        is_rotated: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["began_unix_ms", b"began_unix_ms", "is_rotated", b"is_rotated", "log_type", b"log_type", "position", b"position", "size_bytes", b"size_bytes", "written_unix_ms", b"written_unix_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ServerLogFile: _TypeAlias = ServerLogFile  # noqa: Y015
+
+@_typing.final
 class ReadLogRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -109,53 +180,19 @@ class ReadLogRequest(_message.Message):
     POSITION_FIELD_NUMBER: _builtins.int
     log_type: _builtins.str
     position: _builtins.int
-    """Absent: the end of the newest file."""
     def __init__(
         self,
         *,
         log_type: _builtins.str = ...,
-        position: _builtins.int | None = ...,
+        position: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_position", b"_position", "position", b"position"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_position", b"_position", "log_type", b"log_type", "position", b"position"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType__position: _TypeAlias = _typing.Literal["position"]  # noqa: Y015
-    _WhichOneofArgType__position: _TypeAlias = _typing.Literal["_position", b"_position"]  # noqa: Y015
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__position) -> _WhichOneofReturnType__position | None: ...
-
-Global___ReadLogRequest: _TypeAlias = ReadLogRequest  # noqa: Y015
-
-@_typing.final
-class ReadLogResponse(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    PIECE_FIELD_NUMBER: _builtins.int
-    HAS_MORE_FIELD_NUMBER: _builtins.int
-    SIZE_BYTES_FIELD_NUMBER: _builtins.int
-    WRITTEN_UNIX_MS_FIELD_NUMBER: _builtins.int
-    has_more: _builtins.bool
-    """Whether more follows the piece."""
-    size_bytes: _builtins.int
-    """Of all files of the log."""
-    written_unix_ms: _builtins.int
-    @_builtins.property
-    def piece(self) -> Global___ServerLogPiece: ...
-    def __init__(
-        self,
-        *,
-        piece: Global___ServerLogPiece | None = ...,
-        has_more: _builtins.bool = ...,
-        size_bytes: _builtins.int = ...,
-        written_unix_ms: _builtins.int = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["piece", b"piece"]  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["has_more", b"has_more", "piece", b"piece", "size_bytes", b"size_bytes", "written_unix_ms", b"written_unix_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["log_type", b"log_type", "position", b"position"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___ReadLogResponse: _TypeAlias = ReadLogResponse  # noqa: Y015
+Global___ReadLogRequest: _TypeAlias = ReadLogRequest  # noqa: Y015
 
 @_typing.final
 class StreamOsMetricsRequest(_message.Message):

@@ -39,10 +39,15 @@ class LogsStub(object):
                 request_serializer=boreal_dot_rpc_dot_generated_dot_logs__pb2.FollowLogsRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_logs__pb2.ServerLogPiece.FromString,
                 _registered_method=True)
+        self.ListLogFiles = channel.unary_unary(
+                '/boreal.v2.Logs/ListLogFiles',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_logs__pb2.ListLogFilesRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_logs__pb2.ListLogFilesResponse.FromString,
+                _registered_method=True)
         self.ReadLog = channel.unary_unary(
                 '/boreal.v2.Logs/ReadLog',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_logs__pb2.ReadLogRequest.SerializeToString,
-                response_deserializer=boreal_dot_rpc_dot_generated_dot_logs__pb2.ReadLogResponse.FromString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_logs__pb2.ServerLogPiece.FromString,
                 _registered_method=True)
         self.StreamOsMetrics = channel.unary_stream(
                 '/boreal.v2.Logs/StreamOsMetrics',
@@ -57,6 +62,13 @@ class LogsServicer(object):
     def FollowLogs(self, request, context):
         """Streams the server's logs from the given cursors on, until the agent stops. The stream outlasts
         restarts of the server. Pieces end anywhere: the caller splits them into events.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListLogFiles(self, request, context):
+        """The files of all logs. Those of one log are in order, oldest first.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -84,10 +96,15 @@ def add_LogsServicer_to_server(servicer, server):
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_logs__pb2.FollowLogsRequest.FromString,
                     response_serializer=boreal_dot_rpc_dot_generated_dot_logs__pb2.ServerLogPiece.SerializeToString,
             ),
+            'ListLogFiles': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListLogFiles,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_logs__pb2.ListLogFilesRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_logs__pb2.ListLogFilesResponse.SerializeToString,
+            ),
             'ReadLog': grpc.unary_unary_rpc_method_handler(
                     servicer.ReadLog,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_logs__pb2.ReadLogRequest.FromString,
-                    response_serializer=boreal_dot_rpc_dot_generated_dot_logs__pb2.ReadLogResponse.SerializeToString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_logs__pb2.ServerLogPiece.SerializeToString,
             ),
             'StreamOsMetrics': grpc.unary_stream_rpc_method_handler(
                     servicer.StreamOsMetrics,
@@ -133,6 +150,33 @@ class Logs(object):
             _registered_method=True)
 
     @staticmethod
+    def ListLogFiles(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.v2.Logs/ListLogFiles',
+            boreal_dot_rpc_dot_generated_dot_logs__pb2.ListLogFilesRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_logs__pb2.ListLogFilesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
     def ReadLog(request,
             target,
             options=(),
@@ -148,7 +192,7 @@ class Logs(object):
             target,
             '/boreal.v2.Logs/ReadLog',
             boreal_dot_rpc_dot_generated_dot_logs__pb2.ReadLogRequest.SerializeToString,
-            boreal_dot_rpc_dot_generated_dot_logs__pb2.ReadLogResponse.FromString,
+            boreal_dot_rpc_dot_generated_dot_logs__pb2.ServerLogPiece.FromString,
             options,
             channel_credentials,
             insecure,

@@ -35,7 +35,9 @@ class LogsStub:
     """Streams the server's logs from the given cursors on, until the agent stops. The stream outlasts
     restarts of the server. Pieces end anywhere: the caller splits them into events.
     """
-    ReadLog: _grpc.UnaryUnaryMultiCallable[_logs_pb2.ReadLogRequest, _logs_pb2.ReadLogResponse]
+    ListLogFiles: _grpc.UnaryUnaryMultiCallable[_logs_pb2.ListLogFilesRequest, _logs_pb2.ListLogFilesResponse]
+    """The files of all logs. Those of one log are in order, oldest first."""
+    ReadLog: _grpc.UnaryUnaryMultiCallable[_logs_pb2.ReadLogRequest, _logs_pb2.ServerLogPiece]
     """One piece of a log, of up to 1 MiB."""
     StreamOsMetrics: _grpc.UnaryStreamMultiCallable[_logs_pb2.StreamOsMetricsRequest, _logs_pb2.OsMetrics]
     """Streams one sample per interval, until the agent stops."""
@@ -47,7 +49,9 @@ class LogsAsyncStub(LogsStub):
     """Streams the server's logs from the given cursors on, until the agent stops. The stream outlasts
     restarts of the server. Pieces end anywhere: the caller splits them into events.
     """
-    ReadLog: _aio.UnaryUnaryMultiCallable[_logs_pb2.ReadLogRequest, _logs_pb2.ReadLogResponse]  # type: ignore[assignment]
+    ListLogFiles: _aio.UnaryUnaryMultiCallable[_logs_pb2.ListLogFilesRequest, _logs_pb2.ListLogFilesResponse]  # type: ignore[assignment]
+    """The files of all logs. Those of one log are in order, oldest first."""
+    ReadLog: _aio.UnaryUnaryMultiCallable[_logs_pb2.ReadLogRequest, _logs_pb2.ServerLogPiece]  # type: ignore[assignment]
     """One piece of a log, of up to 1 MiB."""
     StreamOsMetrics: _aio.UnaryStreamMultiCallable[_logs_pb2.StreamOsMetricsRequest, _logs_pb2.OsMetrics]  # type: ignore[assignment]
     """Streams one sample per interval, until the agent stops."""
@@ -64,11 +68,19 @@ class LogsServicer(metaclass=_abc_1.ABCMeta):
         """
 
     @_abc_1.abstractmethod
+    def ListLogFiles(
+        self,
+        request: _logs_pb2.ListLogFilesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_logs_pb2.ListLogFilesResponse, _abc.Awaitable[_logs_pb2.ListLogFilesResponse]]:
+        """The files of all logs. Those of one log are in order, oldest first."""
+
+    @_abc_1.abstractmethod
     def ReadLog(
         self,
         request: _logs_pb2.ReadLogRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_logs_pb2.ReadLogResponse, _abc.Awaitable[_logs_pb2.ReadLogResponse]]:
+    ) -> _typing.Union[_logs_pb2.ServerLogPiece, _abc.Awaitable[_logs_pb2.ServerLogPiece]]:
         """One piece of a log, of up to 1 MiB."""
 
     @_abc_1.abstractmethod

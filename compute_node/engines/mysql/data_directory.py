@@ -11,6 +11,7 @@ from boreal.engines.mysql import items, redo_file
 from boreal.engines.mysql.volume_state import VolumeState
 from boreal.system.accounts import Account
 from boreal.types import VolumeId
+from compute_node.engines.mysql.server import log_tables
 from compute_node.engines.mysql.server.session import Session
 from compute_node.removal import remove_tree
 
@@ -76,7 +77,11 @@ def lay_out(
         account.own(path / name)
 
     for file in state.files.values():
-        create(file.name, b"", file.size_bytes)
+        if file.name not in log_tables.EMPTY_FILES:  # volumes up to release 1.2 have them, empty
+            create(file.name, b"", file.size_bytes)
+    for name, content in log_tables.EMPTY_FILES.items():
+        if (path / name).parent.is_dir():
+            create(name, content, len(content))
     log = redo_file.redo_file(redo.sn, redo.payload)
     create(redo_file.FILE_NAME, log.rstrip(b"\0"), len(log))
     identity = f"[auto]\nserver-uuid={server_uuid}\n".encode()

@@ -76,6 +76,7 @@ from compute_node.metrics import (
 )
 from compute_node.orders import STEPPING_DOWN, Order, OrderKind, check_order
 from compute_node.sampling import Sampler
+from compute_node.server_logs import CSV, POSTGRESQL, keep_rotating
 from compute_node.status import base_status
 from compute_node.storage.volume_client import BundlePut
 from compute_node.verify.run import run_worker
@@ -369,7 +370,7 @@ class PostgresInstance(Instance):
         spawn(context.capacity.cache.run(), "buffer cache")
         spawn(self._hot_pages.run(), "hot pages")
         spawn(self._statistics.run(), "statistics")
-        spawn(self.postgres.log.keep_rotating(), "log rotation")
+        spawn(keep_rotating(self._config.log_dir, POSTGRESQL, CSV), "log rotation")
         spawn(self._bound_wal(reader), "local WAL")
         spawn(run_writeback(self._config.pgdata, lambda: last_write_ns(self._config)), "writeback")
         if self._config.cache_bytes:

@@ -143,7 +143,7 @@ def test_max_capacity_bounds_processor_time_and_memory(cluster, rds, dsn, ask):
 
     def await_size(size):
         def logged():
-            text = rds.download_db_log_file_portion(**log)["LogFileData"]
+            text = cluster.boreal("logs", writer, "--cluster=prod-app", "--lines=2000")
             return re.findall(r"Size\(.*?\)", text)[-1:] == [str(size)]
 
         until(logged, f"the writer to have {size}")
@@ -168,7 +168,6 @@ def test_max_capacity_bounds_processor_time_and_memory(cluster, rds, dsn, ask):
             # A busy machine only lowers it. The throttle allows 0.1 s more at each capacity.
             return sum(backend.cpu_times()[:2]) - used_s < 0.25 * (time.monotonic() - began) + 0.4
 
-    log = {"DBInstanceIdentifier": member(rds, writer=True), "LogFileName": "error/postgresql.log"}
     ((writer,),) = ask("show cluster_name")
     scale(1, Size(cpus=0.25, memory_mib=2048))
     until(is_throttled, "the CPU limit")  # the range comes by a heartbeat, maybe after the size

@@ -41,6 +41,20 @@ def test_every_statistics_function_can_be_called(aurora, reader):
             assert found or name == "aurora_stat_logical_wal_cache"
 
 
+def test_pg_proc_does_not_list_auroras_functions(aurora):
+    with aurora.connect() as session, session.transaction(force_rollback=True):
+        session.execute("create function public.aurora_mine() returns int return 1")
+        for query in (
+            "select proname from pg_proc where proname like 'aurora%'",
+            "select proname from pg_proc where proname in ('aurora_version', 'aurora_mine')",
+            "select routine_name from information_schema.routines where routine_name ~ '^aurora'",
+            """select name from unnest('{aurora_version,aurora_mine}'::name[]) name
+            where exists (select from pg_proc where proname = name)""",
+        ):
+            assert session.execute(query).fetchall() == [("aurora_mine",)]
+        assert session.execute("select 'aurora_version'::regproc::oid > 0").fetchone() == (True,)
+
+
 def test_the_functions_begin_with_the_columns_of_this_version(aurora):
     with aurora.connect() as session, session.transaction(force_rollback=True):
         session.execute("create extension if not exists pg_stat_statements")

@@ -10,6 +10,7 @@ import pytest
 from psycopg.pq import DiagnosticField
 
 from boreal.engines.differences.postgres_refusals import OFFERED_EXTENSIONS, REFUSALS
+from tests.support.log_files import downloaded
 from tests.support.waiting import until
 
 
@@ -49,11 +50,9 @@ def test_rds_extensions_lists_only_what_aurora_offers(aurora):
 
 def test_with_the_opt_out_the_servers_log_names_what_aurora_would_refuse(plain):
     plain.query("select pg_last_xact_replay_timestamp()")
-    file = {"DBInstanceIdentifier": f"{plain.name}-1", "LogFileName": "error/postgresql.log"}
     until(
         lambda: (
-            "Aurora would refuse this (wal-function)"
-            in plain.rds.download_db_log_file_portion(**file)["LogFileData"]
+            "Aurora would refuse this (wal-function)" in downloaded(plain.rds, f"{plain.name}-1")
         ),
         "the line in the log",
     )

@@ -7,6 +7,8 @@ event arrives exactly once.
 from __future__ import annotations
 
 import asyncio
+import csv
+import io
 import json
 import re
 import time
@@ -31,6 +33,7 @@ from tests.e2e.monitoring.exported_logs import (
 from tests.e2e.monitoring.samples import sees_clients, streamed
 from tests.e2e.roles import await_new_life
 from tests.support import incidents
+from tests.support.log_files import downloaded
 from tests.support.waiting import until
 
 EVERYTHING = {
@@ -86,16 +89,12 @@ def test_a_slow_statement_is_one_event(database, configure, logs, account):
         prefix = r"[-\d]{10} [:\d]{8} UTC:[.\d]+\(\d+\):boreal@postgres:\[\d+\]:"
         assert re.match(prefix + r"LOG:  duration: [.\d]+ ms  ", event["message"])
         assert event["message"].endswith(statement.replace("\n", "\n\t"))
+        assert event["message"] in downloaded(database.rds, instance, "error/postgresql.log.2")
     else:
         assert event["logStreamName"] == instance
         assert re.match(r"# Time: .*\n# User@Host: boreal.*\n# Query_time: ", event["message"])
         assert event["message"].endswith(f"{statement};")
-        download = {"DBInstanceIdentifier": instance, "FilenameContains": "slowquery"}
-        (file,) = database.rds.describe_db_log_files(**download)["DescribeDBLogFiles"]
-        portion = database.rds.download_db_log_file_portion(
-            DBInstanceIdentifier=instance, LogFileName=file["LogFileName"], NumberOfLines=2
-        )
-        assert portion["LogFileData"] == f"{statement};\n"
+        assert f"{statement};\n" in downloaded(database.rds, instance, "slowquery/mysql-slowquery")
     names = f"--log-group-name {group(database)} --log-stream-name {event['logStreamName']}"
     messages = [each["message"] for each in account.aws(f"logs get-log-events {names}")["events"]]
     # The server may have logged something of its own since, such as a checkpoint.
@@ -159,6 +158,29 @@ def test_a_name_or_a_statement_cannot_forge_an_event(postgres, logs):
     events = [each["message"] for each in search(logs, group(postgres), "forged")]
     assert any("FATAL" in each for each in events)
     assert not any(each.startswith("2030") for each in events)
+
+
+@pytest.mark.parametrize("database", ["postgres"], indirect=True)
+def test_postgresql_also_logs_as_csv_and_with_auroras_long_prefix(database, configure):
+    prefix = "%m:%r:%u@%d:[%p]:%l:%e:%s:%v:%x:%c:%q%a:"
+    configure({"postgres": {"log_destination": "csvlog", "log_line_prefix": prefix}})
+    until(lambda: database.cluster.query("show log_line_prefix") == [(prefix,)], "the settings")
+    statement = 'select "a,\nb"'
+    with (
+        database.cluster.connect(application_name="app") as session,
+        pytest.raises(psycopg.errors.UndefinedColumn),
+    ):
+        session.execute(statement)
+    instance = database.writer()["DBInstanceIdentifier"]
+    rows = list(csv.reader(io.StringIO(downloaded(database.rds, instance, ".csv"))))
+    assert {len(each) for each in rows} == {26}
+    (row,) = (each for each in rows if each[19] == statement)
+    at, user, name, pid, client, session_id, number, tag, began, virtual, xid = row[:11]
+    assert (tag, *row[11:14]) == ("SELECT", "ERROR", "42703", 'column "a,\nb" does not exist')
+    assert (row[20], *row[22:24]) == ("8", "app", "client backend")
+    head = f"{at}:{client.replace(':', '(')}):{user}@{name}:[{pid}]:{number}:42703"
+    line = f"\n{head}:{began}:{virtual}:{xid}:{session_id}:app:ERROR:  column"
+    assert line in "\n" + downloaded(database.rds, instance)
 
 
 @pytest.mark.parametrize("database", MYSQL_IS_LONG, indirect=True)

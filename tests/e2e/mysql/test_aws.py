@@ -20,6 +20,7 @@ from tests.e2e.roles import settled
 from tests.support import npm
 from tests.support.aws_account import Account
 from tests.support.command import BOREAL
+from tests.support.log_files import downloaded
 from tests.support.waiting import TIMEOUT_S, until
 
 VERSION = "8.0.mysql_aurora.3.08.2"
@@ -123,11 +124,7 @@ def test_the_description_is_true(rds, shop, mysql):
     assert mysql("select plugin from mysql.user where user = 'admin'") == ["mysql_native_password"]
     until(lambda: mysql("select @@innodb_read_only", at="ReaderEndpoint") == ["1"], "the reader")
     assert described(rds, "main")["Engine"] == "aurora-mysql"
-    instance = {"DBInstanceIdentifier": "shop-a"}
-    (log,) = rds.describe_db_log_files(**instance)["DescribeDBLogFiles"]
-    assert rds.download_db_log_file_portion(**instance, LogFileName=log["LogFileName"])[
-        "LogFileData"
-    ]
+    assert "ready for connections" in downloaded(rds, "shop-a", "error/mysql-error-running.log")
 
 
 @pytest.mark.long

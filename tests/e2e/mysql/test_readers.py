@@ -388,3 +388,22 @@ def test_readers_and_storage_equal_the_writer_after_a_wide_workload(cluster):
                 )
     code, text = verify(cluster)
     assert (code, "1  readers compared" in text, "left out" in text) == (0, True, False), text
+
+
+def test_each_instance_has_its_own_log_tables(cluster):
+    def slow_statements(name):
+        cluster.query(f"select 'on {name}'", cluster.dsn_of(name))
+        query = """select distinct convert(sql_text using ascii) from mysql.slow_log
+            where sql_text like "select 'on %" """
+        return cluster.query(query, cluster.dsn_of(name))
+
+    reader = reader_of(cluster)
+    logged = {"log_output": "TABLE", "slow_query_log": 1, "long_query_time": 0}
+    cluster.boreal("settings", *(f"{name}={value}" for name, value in logged.items()))
+    try:
+        for name in (cluster.writer_name(), reader):
+            found = until(lambda name=name: slow_statements(name), "a row in the log table")
+            assert found == [(f"select 'on {name}'",)]
+            cluster.await_replay()
+    finally:
+        cluster.boreal("settings", *(f"--reset={name}" for name in logged))

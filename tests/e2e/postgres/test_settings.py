@@ -55,7 +55,6 @@ _DIFFERENCES = {
         f"{each}_buffers": "they follow shared_buffers"
         for each in ("commit_timestamp", "subtransaction", "transaction")
     },
-    "log_line_prefix": "one log for all of an instance's processes",
     **dict.fromkeys(("tcp_keepalives_idle", "tcp_keepalives_interval"), "lost clients hold locks"),
     "tcp_keepalives_count": "the same",
     "application_name": "who asks",

@@ -162,3 +162,18 @@ def test_a_change_that_one_cluster_refuses_is_undone(rds, modify):
     with pytest.raises(AwsError, match="only be raised"):
         rds.create("c", **GROUP)
     assert "c" not in rds.catalog.entries
+
+
+@pytest.mark.parametrize(
+    ("name", "accepted", "refused"),
+    [
+        ("log_destination", "stderr,csvlog", "syslog"),
+        ("log_filename", "postgresql.log.%Y-%m-%d", "../%Y"),
+        ("log_line_prefix", "%m:%r:%u@%d:[%p]:%l:%e:%s:%v:%x:%c:%q%a:", "%m [%p] "),
+        ("log_rotation_age", "1440", "1441"),
+    ],
+)
+def test_a_log_parameter_takes_only_auroras_values(modify, name, accepted, refused):
+    modify({name: accepted})
+    with pytest.raises(AwsError, match=name):
+        modify({name: refused})

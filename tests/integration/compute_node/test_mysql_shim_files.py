@@ -16,6 +16,7 @@ from boreal.engines.mysql import items
 from boreal.engines.mysql.items import PAGE_BYTES
 from boreal.engines.mysql.redo_file import lsn_of
 from compute_node.engines.mysql import shim
+from compute_node.engines.mysql.server import log_tables
 from tests.support.compute_node.mysql_volume import SYSTEM, MemoryVolume, agent_of
 from tests.support.storage_node.mysql_history import init_page, write_string
 from tests.support.waiting import TIMEOUT_S, until
@@ -90,7 +91,8 @@ def volume():
         *((name, True, True) for name in ("ibdata1", "undo_001", "u.ibu", "d/#sql-ib1.ibd")),
         *((f"mysql-bin-changelog.{end}", True, False) for end in ("000001", "index", "~rec~")),
         *((name, True, False) for name in ("binlog.1000000", "binlog.index", "undo_1_trunc.log")),
-        *((name, True, False) for name in ("mysql/slow_log.CSV", "d/t_1.sdi")),
+        *((name, True, False) for name in ("mysql/slow_log_213.sdi", "d/slow_log.CSV")),
+        *((name, False, False) for name in log_tables.EMPTY_FILES),
         *((name, False, False) for name in ("ibtmp1", "auto.cnf", "relay.000001", "d/t.cfg")),
         *((name, False, False) for name in ("#innodb_redo/#ib_redo0", "#innodb_temp/temp_1.ibt")),
     ],

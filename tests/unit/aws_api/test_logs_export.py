@@ -10,6 +10,7 @@ import asyncio
 import os
 import random
 import shutil
+import time
 from contextlib import asynccontextmanager
 
 import pytest
@@ -19,6 +20,7 @@ from aws_api.logs.splitting import GAP, MAX_EVENT_BYTES, Splitter
 from aws_api.logs.store import LogStore
 from aws_api.rds import db_log_files
 from aws_api.rds.attributes import set_options
+from aws_api.wire.errors import AwsError
 from boreal.rpc.edge import listen, make_server, open_channel
 from boreal.rpc.generated import logs_pb2_grpc
 from boreal.system.accounts import Account
@@ -71,7 +73,7 @@ class Export:
         self.store = LogStore(directory / "logs.sqlite", lambda: 2e9)
         self.entry = rds.catalog.entries["main"]
         self.entry.spec.instances.add(name="db-1")
-        set_options(self.entry.spec, {"EnabledCloudwatchLogsExports": ["postgresql"]})
+        set_options(self.entry.spec, {"EnabledCloudwatchLogsExports": ["instance", "postgresql"]})
         self.context = rds.context
 
     def write(self, *texts):
@@ -130,7 +132,7 @@ async def test_what_was_rotated_away_is_said(export):
         export.write(text)
         await export.log.rotate_if_due()
     assert await export.run() == ["a", GAP, "d", "e", "f"]
-    assert len(list(export.directory.glob("*.log*"))) == server_logs.ROTATED_FILES
+    assert len(list(export.directory.glob("*.log*"))) == server_logs.FULL_FILES_KEPT
 
 
 async def test_another_disk_is_read_from_its_start(export):
@@ -158,20 +160,105 @@ def test_a_link_is_not_followed(export, tmp_path):
         export.log.read(0, 100)
 
 
-async def test_the_agent_serves_the_log_file_of_an_instance_in_a_container(export):
-    export.write("a", "b")
-    await export.log.rotate_if_due()
-    export.write("c", "d")
+def _entry(at, text):
+    return f"2026-01-02 {at} UTC::@:[7]:LOG:  {text}\n"
+
+
+def _append(directory, log_type, text):
+    log = ServerLog(directory, log_type)
+    with log.path.open("a") as file:
+        file.write(text)
+    return log
+
+
+@pytest.mark.parametrize("log_type", EVENTS)
+async def test_a_log_is_rotated_when_the_hour_of_its_first_entry_has_passed(
+    tmp_path, monkeypatch, log_type
+):
+    log = _append(tmp_path, log_type, "/bin/mysqld, Version: 8.4\n" * (log_type != "postgresql"))
+    assert not await log.rotate_if_due()
+    _append(tmp_path, log_type, EVENTS[log_type])
+    for later_s, is_due in ((55 * 60, False), (56 * 60, True)):
+        monkeypatch.setattr(time, "time", lambda later_s=later_s: AT_MS / 1000 + later_s)
+        assert await log.rotate_if_due() == is_due
+
+
+def test_small_files_are_kept_for_three_days_of_starts(tmp_path):
+    for _ in range(server_logs.FILES_KEPT + 2):
+        log = _append(tmp_path, "postgresql", _entry("03:04:05", "a"))
+        prepare_directory(tmp_path, Account.current())
+    assert [each.is_rotated for each in log.files()] == [True] * server_logs.FILES_KEPT
+
+
+class Downloads:
+    """The RDS calls for the log files of a running instance."""
+
+    def __init__(self, context):
+        self._context = context
+        self._instance = {"DBInstanceIdentifier": "main-db-1"}
+
+    async def sizes(self, **filters):
+        found = await db_log_files.describe_all(self._context, {**self._instance, **filters})
+        return {each["LogFileName"]: each["Size"] for each in found["DescribeDBLogFiles"]}
+
+    async def portion(self, name, **more):
+        asked = {**self._instance, "LogFileName": name, **more}
+        return await db_log_files.download(self._context, asked)
+
+    async def portions(self, name, marker="0", **more):
+        found = [{"Marker": marker, "AdditionalDataPending": True}]
+        while found[-1]["AdditionalDataPending"]:
+            found.append(await self.portion(name, Marker=found[-1]["Marker"], **more))
+        return [each["LogFileData"] for each in found[1:]]
+
+
+@pytest.fixture
+async def downloads(export):
     export.context.control.open_channel = open_channel
-    file = {"DBInstanceIdentifier": "main-db-1", "LogFileName": "error/postgresql.log"}
     async with export.agent() as address:
         export.entry.state.instances.add(name="db-1", alive=True, agent_address=address)
-        (listed,) = (await db_log_files.describe_all(export.context, file))["DescribeDBLogFiles"]
-        last = await db_log_files.download(export.context, {**file, "NumberOfLines": 1})
-        portions = [{"Marker": "0", "AdditionalDataPending": True, "LogFileData": ""}]
-        while portions[-1]["AdditionalDataPending"]:
-            asked = {**file, "Marker": portions[-1]["Marker"], "NumberOfLines": 1}
-            portions.append(await db_log_files.download(export.context, asked))
-    assert listed["Size"] == 8
-    assert last == portions[-1]
-    assert [each["LogFileData"] for each in portions[1:]] == ["a\n", "b\n", "c\n", "d\n"]
+        yield Downloads(export.context)
+
+
+async def test_postgresql_has_one_file_for_each_hour(export, downloads):
+    a, b, c, d = map(_entry, ("03:04:05", "03:30:00", "03:59:59", "04:00:01"), "abcd", strict=True)
+    for text in (a + b, c):
+        _append(export.directory, "postgresql", text).rotate()
+    _append(export.directory, "postgresql", d)
+    _append(export.directory, "csvlog", "2026-01-02 04:00:01.000 UTC,\n")
+    third, fourth = (f"error/postgresql.log.2026-01-02-{hour}" for hour in ("0300", "0400"))
+    assert await downloads.sizes() == {third: 3 * len(a), fourth: len(d), f"{fourth}.csv": 29}
+    assert await downloads.sizes(FilenameContains="-03") == {third: 3 * len(a)}
+    assert await downloads.portions(third, NumberOfLines=1) == [a, b, c]
+    assert await downloads.portions(fourth) == [d]
+    last = await downloads.portion(fourth, NumberOfLines=1)
+    assert (last["LogFileData"], last["AdditionalDataPending"]) == (d, False)
+    _append(export.directory, "postgresql", "more\n")
+    assert await downloads.portions(fourth, last["Marker"]) == ["more\n"]
+    with pytest.raises(AwsError, match="no log file"):
+        await downloads.portion("error/postgresql.log")
+
+
+async def test_a_portion_does_not_end_within_a_character(export, downloads):
+    text = _entry("03:04:05", "ü" * 1001) * 1200
+    _append(export.directory, "postgresql", text)
+    portions = await downloads.portions("error/postgresql.log.2026-01-02-0300")
+    assert len(portions) == 3
+    assert all(each.endswith("\n") for each in portions)
+    assert "".join(portions) == text
+
+
+async def test_mysql_dates_only_rotated_files_and_a_marker_outlasts_a_rotation(export, downloads):
+    a, b, c = (EVENTS["general"].format(each) + "\n" for each in "abc")
+    name = "general/mysql-general.log"
+    _append(export.directory, "general", a)
+    marker = (await downloads.portion(name))["Marker"]
+    _append(export.directory, "general", b).rotate()
+    assert await downloads.sizes() == {name: 0, f"{name}.2026-01-02.03": len(a + b)}
+    assert await downloads.portions(name) == [""]
+    _append(export.directory, "general", c)
+    assert await downloads.portions(name) == [c]
+    assert await downloads.portions(name, marker) == [b, c]
+    _append(export.directory, "error", EVENTS["error"])
+    assert "error/mysql-error-running.log" in await downloads.sizes()
+    assert await downloads.portions("error/mysql-error.log") == [""]

@@ -134,7 +134,7 @@ def test_log_exports_are_added_and_removed(rds, app):
         ),
         ({**INSIGHTS, "DatabaseInsightsMode": "advanced"}, COMBINATION),
         (exports(EnableLogTypes=["postgresql"]), COMBINATION),
-        (exports(EnableLogTypes=["audit"]), COMBINATION),
+        (exports(EnableLogTypes=["upgrade"]), COMBINATION),
         (exports(EnableLogTypes=["error"], DisableLogTypes=["error"]), COMBINATION),
         ({"StorageType": "gp3"}, "StorageTypeNotSupportedFault"),
     ],
@@ -206,8 +206,8 @@ def test_external_instances_can_be_monitored_without_a_runtime(rds):
 def test_the_offerings_name_what_can_be_monitored(rds):
     versions = rds("DescribeDBEngineVersions", DefaultOnly=True)["DBEngineVersions"]
     assert {each["Engine"]: list(each["ExportableLogTypes"]) for each in versions} == {
-        "aurora-postgresql": ["postgresql"],
-        "aurora-mysql": ["error", "general", "slowquery"],
+        "aurora-postgresql": ["iam-db-auth-error", "instance", "postgresql"],
+        "aurora-mysql": ["audit", "error", "general", "iam-db-auth-error", "instance", "slowquery"],
     }
     asked = {"Engine": "aurora-mysql", "DBInstanceClass": "db.serverless"}
     found = rds("DescribeOrderableDBInstanceOptions", **asked)["OrderableDBInstanceOptions"]

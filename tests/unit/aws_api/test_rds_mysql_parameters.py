@@ -29,6 +29,8 @@ _GROUPS = {
     # Young-ook/terraform-aws-aurora, examples/blueprint
     "blueprint": "character_set_server=utf8 character_set_client=utf8 autocommit=0",
     # mattermost/mattermost-cloud-monitoring, aws/subnet-and-networking-4az
+    "audited": """server_audit_logging=1 server_audit_logs_upload=1 server_audit_excl_users=rdsadmin
+        server_audit_events=CONNECT,QUERY_DCL log_output=TABLE""",
     "mixed": "binlog_format=MIXED",
     "hyphens": """gtid-mode=OFF sysdate-is-now=1 performance-schema-instrument=wait/%=ON
         skip-character-set-client-handshake=1 key_buffer_size={DBInstanceClassMemory/64}""",
@@ -75,8 +77,7 @@ def test_each_parameter_of_aws_is_applied_or_has_no_effect_or_is_refused_with_a_
 @pytest.mark.parametrize(
     ("chosen", "reason"),
     [
-        ("server_audit_logging=1", "no audit log"),
-        ("log_output=TABLE", "no log tables"),
+        ("log_output=SYSLOG", "FILE,TABLE,NONE"),
         ("completion_type=RELEASE", "must only commit"),
         ("default_storage_engine=MyISAM", "InnoDB tables only"),
         ("tls_version=0", "TLSv1.2,TLSv1.3"),

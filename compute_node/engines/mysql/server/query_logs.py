@@ -1,17 +1,22 @@
-"""Rotates MySQL's error, slow query and general logs, and copies the error log to stderr."""
+"""Bounds the size of MySQL's log files and log tables, and copies the error log to stderr."""
 
 from __future__ import annotations
 
 import asyncio
 import sys
 import threading
-from contextlib import suppress
+from collections.abc import Callable
+from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 from typing import Final
 
 import pymysql
 
 from boreal.observability import logs
+from boreal.system.accounts import Account
+from compute_node.config import ComputeConfig
+from compute_node.engines.mysql.server import log_tables
+from compute_node.engines.mysql.server.configuration import data_directory
 from compute_node.engines.mysql.server.session import Session
 from compute_node.server_logs import ERROR, GENERAL, SLOW_QUERY, ServerLog, Tail, directory_id
 
@@ -22,25 +27,40 @@ _log = logs.Log()
 
 
 class Rotation:
-    """Rotates the logs of one run of the server."""
+    """Rotates the logs of one run of the server, and empties its log tables when they are large."""
 
-    def __init__(self, directory: Path, session: Session) -> None:
-        self._logs = {name: ServerLog(directory, kind) for kind, name in _FLUSHED_AS.items()}
-        self._session = session
-        self._renamed: set[str] = set()
-        """The rotated logs that the server has not yet reopened."""
+    def __init__(
+        self,
+        config: ComputeConfig,
+        account: Account,
+        own_session: Callable[[], AbstractContextManager[Session]],
+    ) -> None:
+        self._logs = {name: ServerLog(config.log_dir, kind) for kind, name in _FLUSHED_AS.items()}
+        self._data_directory = data_directory(config)
+        self._account = account
+        self._own_session = own_session
+        self._to_reopen: set[str] = set()
+        """What the server must still flush, because its file was renamed or replaced."""
 
     async def rotate(self) -> None:
-        """Rotate the logs that have reached their limit."""
+        """Rotate the logs that are due, and empty the tables that have reached their limit."""
         for name, log in self._logs.items():
             if await log.rotate_if_due():
-                self._renamed.add(name)
-        for name in sorted(self._renamed):
+                self._to_reopen.add(f"{name} LOGS")
+        try:
+            for table in log_tables.empty_oversized(self._data_directory, self._account):
+                _log.warning("a log table was emptied because of its size", table=table)
+                self._to_reopen.add(f"TABLES mysql.{table}")
+        except OSError as error:
+            _log.warning("a log table was not emptied", why=str(error))
+        for flushed in sorted(self._to_reopen):
             try:
-                await self._session.execute(f"FLUSH LOCAL {name} LOGS")
-                self._renamed.remove(name)
+                with self._own_session() as session:  # FLUSH TABLES waits for the table's readers
+                    await session.execute("SET lock_wait_timeout = 1")
+                    await session.execute(f"FLUSH LOCAL {flushed}")
+                self._to_reopen.remove(flushed)
             except pymysql.Error as error:
-                _log.warning("a rotated log was not reopened", log=name, why=str(error))
+                _log.warning("a rotated log was not reopened", log=flushed, why=str(error))
 
 
 class ErrorLogCopy:

@@ -19,7 +19,7 @@ STATEMENTS: Final = (
     # that have SYSTEM_USER, because it looks at the caller's session for that.
     "ALTER PROCEDURE mysql.rds_kill SQL SECURITY DEFINER",
     "ALTER PROCEDURE mysql.rds_kill_query SQL SECURITY DEFINER",
-    # There are no log tables to rotate, as on Aurora with log_output=FILE.
+    # They leave the log tables alone: a backup table would be in the volume, unlike their rows.
     f"""CREATE {_DEFINER} PROCEDURE IF NOT EXISTS mysql.rds_rotate_general_log()
         FLUSH LOCAL GENERAL LOGS""",
     f"CREATE {_DEFINER} PROCEDURE IF NOT EXISTS mysql.{_LAST_PROCEDURE}() FLUSH LOCAL SLOW LOGS",

@@ -125,7 +125,7 @@ class Mysqld:
 
     async def keep_logs(self) -> NoReturn:
         """Copy the error log to standard error, and rotate all logs."""
-        rotation = Rotation(self._config.log_dir, self.session)
+        rotation = Rotation(self._config, self.binaries.account, self.own_session)
         while True:
             await self._error_log.copy()
             await rotation.rotate()

@@ -17,6 +17,7 @@ from boreal.engines.mysql.redo_file import lsn_of
 from boreal.engines.mysql.volume_state import VolumeFile, VolumeState
 from boreal.errors import BorealError
 from boreal.types import BlockNumber, Lsn, NodeName, RelationFork
+from compute_node.engines.mysql.server import log_tables
 from compute_node.engines.mysql.verify import compare
 from compute_node.engines.mysql.verify.compare import RedoRange, Verdict
 from compute_node.verify.comparison import Verification
@@ -86,7 +87,7 @@ class MysqlVerification(Verification):
         self, name: NodeName, piece: Piece, stored: Sequence[bytes | None]
     ) -> list[PageFault]:
         file = self._files.get(piece.target.fork)
-        if file is None:
+        if file is None or file.name in log_tables.EMPTY_FILES:  # older volumes have unused copies
             return []
         unflushed = self._unflushed
         local = await asyncio.to_thread(self._read, file, piece.first, piece.blocks)

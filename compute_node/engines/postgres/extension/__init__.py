@@ -16,8 +16,8 @@ from boreal.system import libraries
 
 SOCKET_VARIABLE = "BOREAL_LOGIN_SOCKET"
 """The environment variable that names the socket on which the agent checks IAM tokens."""
-LOG_VARIABLE = "BOREAL_EXPORTED_LOG"
-"""The environment variable that names the file to which the extension copies the server's log."""
+LOG_VARIABLE = "BOREAL_LOG_DIRECTORY"
+"""The environment variable that names the directory to which the extension copies the log."""
 
 
 def install(into: Path, major: Major = ORIGINAL) -> Path:

@@ -1,6 +1,6 @@
 /*
- * Copies the server's log, in Aurora's format, to the file that the agent serves for log exports
- * (compute_node/server_logs.py). Standard error is not affected.
+ * Copies the server's log, in Aurora's format, to the files that the agent serves for downloads and
+ * exports (compute_node/server_logs.py). Standard error is not affected.
  *
  * Each line that does not begin with a tab begins an event. PostgreSQL's own output cannot promise
  * that: users may change log_line_prefix, and %u and %d print a newline in a name as it is, even
@@ -9,7 +9,7 @@
 #include "extension.h"
 
 #include <fcntl.h>
-#include <time.h>
+#include <sys/time.h>
 #include <unistd.h>
 
 #include "lib/stringinfo.h"
@@ -17,16 +17,16 @@
 #include "tcop/tcopprot.h"
 #include "utils/guc.h"
 
-/* With the prefix, a field without newlines then fits one event (aws_api/logs/splitting.py). */
-#define MAX_FIELD_BYTES (250 * 1024)
+/* How the longer of Aurora's two choices for log_line_prefix begins. */
+#define LONG_PREFIX "%m:%r:%u@%d:[%p]:%l:"
 
-static const char *path;
+static char text_path[MAXPGPATH], csv_path[MAXPGPATH];
 static emit_log_hook_type prev_emit_log_hook;
 
 static void
 append_text(StringInfo lines, const char *text)
 {
-	size_t length = strnlen(text, MAX_FIELD_BYTES);
+	size_t length = strnlen(text, MAX_LOG_FIELD_BYTES);
 
 	for (size_t at = 0; at < length; at++)
 	{
@@ -44,16 +44,40 @@ or_unknown(const char *name)
 	return name && *name ? name : "[unknown]";
 }
 
-/* Aurora's log_line_prefix: "%t:%r:%u@%d:[%p]:" */
-static void
-append_prefix(StringInfo prefix)
+/* As %t or %m of log_line_prefix, but always in UTC: the agent rotates the log by this time. */
+static char *
+format_time(const struct timeval *now, bool with_ms)
 {
-	const Port *port = MyProcPort;
-	pg_time_t now = (pg_time_t) time(NULL);
+	pg_time_t seconds = now->tv_sec;
 	char stamp[32];
 
-	pg_strftime(stamp, sizeof(stamp), "%Y-%m-%d %H:%M:%S UTC:", pg_gmtime(&now));
-	appendStringInfoString(prefix, stamp);
+	pg_strftime(stamp, sizeof(stamp), "%Y-%m-%d %H:%M:%S", pg_gmtime(&seconds));
+	return with_ms ? psprintf("%s.%03d UTC", stamp, (int) (now->tv_usec / 1000))
+				   : psprintf("%s UTC", stamp);
+}
+
+/* Numbers the reports of this process from 1. A child does not continue its parent's count. */
+static long
+next_number(void)
+{
+	static int counted_for;
+	static long count;
+
+	count = counted_for == MyProcPid ? count + 1 : 1;
+	counted_for = MyProcPid;
+	return count;
+}
+
+/* Aurora's default log_line_prefix, "%t:%r:%u@%d:[%p]:", unless the setting is its longer one. */
+static void
+append_prefix(StringInfo prefix, const struct timeval *now, long number, ErrorData *report)
+{
+	const Port *port = MyProcPort;
+	bool is_long = Log_line_prefix && !strncmp(Log_line_prefix, LONG_PREFIX, strlen(LONG_PREFIX));
+	char *stamp = format_time(now, is_long);
+
+	appendStringInfo(prefix, "%s:", stamp);
+	pfree(stamp);
 	if (port && port->remote_host)
 		append_text(prefix, port->remote_host);
 	if (port && port->remote_port && *port->remote_port)
@@ -63,6 +87,16 @@ append_prefix(StringInfo prefix)
 	appendStringInfoChar(prefix, '@');
 	append_text(prefix, port ? or_unknown(port->database_name) : "");
 	appendStringInfo(prefix, ":[%d]:", MyProcPid);
+	if (is_long)
+	{
+		StringInfoData rest;
+
+		initStringInfo(&rest);
+		log_status_format(&rest, Log_line_prefix + strlen(LONG_PREFIX), report);
+		appendStringInfo(prefix, "%ld:", number);
+		append_text(prefix, rest.data);
+		pfree(rest.data);
+	}
 }
 
 static void
@@ -109,7 +143,7 @@ append_report(StringInfo lines, const char *prefix, ErrorData *report)
  * the agent rotates it. A failure cannot be reported from here; standard error has the report.
  */
 static void
-append_to_file(const StringInfoData *lines)
+append_to_file(const char *path, const StringInfoData *lines)
 {
 	int file = open(path, O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC, 0600);
 	ssize_t written pg_attribute_unused();
@@ -132,6 +166,8 @@ on_report(ErrorData *report)
 {
 	int saved_errno = errno;
 	StringInfoData prefix, lines;
+	struct timeval now;
+	long number;
 
 	if (prev_emit_log_hook)
 		prev_emit_log_hook(report);
@@ -141,9 +177,20 @@ on_report(ErrorData *report)
 		return;
 	initStringInfo(&prefix);
 	initStringInfo(&lines);
-	append_prefix(&prefix);
+	gettimeofday(&now, NULL);
+	number = next_number();
+	append_prefix(&prefix, &now, number, report);
 	append_report(&lines, prefix.data, report);
-	append_to_file(&lines);
+	append_to_file(text_path, &lines);
+	if (Log_destination & LOG_DESTINATION_CSVLOG)
+	{
+		char *stamp = format_time(&now, true);
+
+		resetStringInfo(&lines);
+		append_csv_row(&lines, stamp, number, report);
+		append_to_file(csv_path, &lines);
+		pfree(stamp);
+	}
 	pfree(lines.data);
 	pfree(prefix.data);
 	errno = saved_errno;
@@ -152,10 +199,12 @@ on_report(ErrorData *report)
 void
 init_exported_log(void)
 {
-	const char *given = getenv("BOREAL_EXPORTED_LOG");
+	const char *directory = getenv("BOREAL_LOG_DIRECTORY");
 
-	if (!given || !(path = strdup(given)))
+	if (!directory)
 		return;
+	snprintf(text_path, sizeof(text_path), "%s/postgresql.log", directory);
+	snprintf(csv_path, sizeof(csv_path), "%s/csvlog.log", directory);
 	prev_emit_log_hook = emit_log_hook;
 	emit_log_hook = on_report;
 }

@@ -52,7 +52,9 @@
  *	commit_wait.c		no cancel or termination ends a commit's wait for the quorum
  *	remote_apply.c		tells the agent of commits that wait for the readers
  *	group_commit.c		the walsender sends concurrent commits to the agent in groups
- *	exported_log.c		the server's log in Aurora's format, for log exports
+ *	exported_log.c		the server's log in Aurora's format, for downloads and exports
+ *	csv_log.c			that log's rows with log_destination = csvlog
+ *	hidden_functions.c	pg_proc does not list Aurora's functions
  *	hot_pages.c			lists and prewarms shared buffers
  *	buffer_release.c	returns cold shared buffers to the kernel
  *	index_prefetch.c	heap prefetch for index scans
@@ -113,6 +115,7 @@ _PG_init(void)
 	init_aurora_access();
 	init_rds_settings(); /* last: rejects a login before a token is requested */
 	init_aurora_parameters();
+	init_hidden_functions();
 	init_allowed_extensions();
 	init_tls_status();
 	init_wait_events();

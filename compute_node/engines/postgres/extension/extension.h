@@ -118,6 +118,7 @@ extern void init_other_extensions(void);
 extern void init_repack(void);
 extern void init_unlogged(void);
 extern void init_unlogged_catalog(void);
+extern void init_hidden_functions(void);
 extern void init_unlogged_publications(void);
 
 /* Wraps the built-in functions of that C name. */
@@ -212,3 +213,9 @@ extern void report_to_proxy(const char *name, const char *value);
 extern void track_parse_settings(char response);
 extern bool report_custom_names(void); /* false if they are too many */
 extern void replace_custom_names(const char *report);
+
+/* With the prefix, a field without newlines then fits one event (aws_api/logs/splitting.py). */
+#define MAX_LOG_FIELD_BYTES (250 * 1024)
+
+/* csv_log.c */
+extern void append_csv_row(StringInfo row, const char *time, long number, ErrorData *report);

@@ -23,10 +23,13 @@ _BUILTINS: Final = set_function(
         case provolatile when 'i' then 'immutable' when 's' then 'stable' else 'volatile' end,
         case proparallel when 's' then 'safe' when 'r' then 'restricted' else 'unsafe' end,
         case when prosecdef then 'definer' else 'invoker' end, obj_description(oid, 'pg_proc')
-    from pg_proc
+    from pg_proc as with_builtins
     where pronamespace = 'pg_catalog'::regnamespace and starts_with(proname, 'aurora_') order by 1
     """,
 )
+"""The SQL that creates `aurora_list_builtins()`. Without the alias, its query would not see the
+functions (extension/hidden_functions.c).
+"""
 
 
 def queries_sql() -> list[str]:

@@ -37,7 +37,7 @@ IAM_USERS = "rds_iam"
 extension performs the grant.
 """
 
-_NUMBER = 12
+_NUMBER = 13
 """The version of Boreal's catalog objects. Increment it with each change to this module's SQL."""
 
 _MAY_HAVE_UNFROZEN_ROWS = range(9, 12)

@@ -33,7 +33,6 @@ from compute_node.engines.postgres.server.configuration import (
     write_settings,
 )
 from compute_node.engines.postgres.server.orphans import kill_orphans
-from compute_node.server_logs import POSTGRESQL, ServerLog
 from compute_node.server_process import ServerProcess, done_or_frozen
 
 _APPLICATION = "boreal_agent"
@@ -73,7 +72,6 @@ class Postgres:
         self._shim = library
         self.started_with = config.settings
         """The user settings with which the server started. Read only."""
-        self.log = ServerLog(config.log_dir, POSTGRESQL)
         self._process: ServerProcess | None = None
         self._shared: Connection | None = None
         self._opening = asyncio.Lock()
@@ -114,7 +112,7 @@ class Postgres:
             )
             ours[extension.SOCKET_VARIABLE] = str(short.of(config.login_socket))
             ours[aws_extensions.SOCKET_VARIABLE] = str(short.of(config.aws_socket))
-            ours[extension.LOG_VARIABLE] = str(self.log.path)
+            ours[extension.LOG_VARIABLE] = str(self._config.log_dir)
             sockets = [f"--{name}={to}" for name, to in socket_settings(config, short).items()]
             self._process = ServerProcess(
                 [str(self._binaries.tool("postgres")), "-D", str(config.pgdata), *sockets],

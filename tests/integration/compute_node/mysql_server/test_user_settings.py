@@ -20,7 +20,7 @@ from boreal.errors import BadUsage
 from boreal.model import name_case
 from boreal.model.capacity import CapacityRange
 from boreal.model.instance_size import Size, write_size
-from compute_node.engines.mysql.server import password_rules, query_logs
+from compute_node.engines.mysql.server import log_tables, password_rules, query_logs
 from compute_node.engines.mysql.server.clients import current_activity
 from compute_node.engines.mysql.server.user_settings import UserSettings
 from compute_node.server_logs import ROTATE_AT_BYTES
@@ -197,19 +197,39 @@ async def test_a_mandatory_role_cannot_be_one_of_boreals_accounts(server, settin
     assert shown(server, "mandatory_roles") == ("",)
 
 
+async def _rotate(server):
+    await query_logs.Rotation(server.config, server.binaries.account, server.own_session).rotate()
+
+
+async def test_a_log_table_is_emptied_only_at_its_limit(server, master, settings, monkeypatch):
+    def logged():
+        query = "select convert(argument using ascii) from mysql.general_log where argument like %s"
+        return [text for (text,) in run(master, query % "'do %'")]
+
+    settings.take({"general_log": "1", "log_output": "TABLE"})
+    await settings._apply(server)
+    run(master, "do 1")
+    await _rotate(server)
+    assert logged() == ["do 1"]
+    monkeypatch.setattr(log_tables, "MAX_BYTES", 1)
+    await _rotate(server)
+    run(master, "do 2")
+    assert logged() == ["do 2"]
+
+
 async def test_a_query_log_is_rotated(server, settings):
     settings.take({"general_log": "1"})
     await settings._apply(server)
     log = server.config.log_dir / "general.log"
     with log.open("r+b") as file:
         file.truncate(ROTATE_AT_BYTES)
+    await _rotate(server)
     with server.own_session() as session:
-        await query_logs.Rotation(log.parent, session).rotate()
         await session.execute("select 'of the agent'")
     shown(server, "port")
     assert "@@global.port" in log.read_text()
     assert "of the agent" not in log.read_text()
-    assert log.with_name("general.log.0").stat().st_size >= ROTATE_AT_BYTES
+    assert max(each.stat().st_size for each in log.parent.glob("general.log.*")) >= ROTATE_AT_BYTES
 
 
 def test_the_instance_size_decides_the_defaults(server, tmp_path):
