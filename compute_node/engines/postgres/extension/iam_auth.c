@@ -252,7 +252,7 @@ check_token(Port *port)
 						errhint("Connect with sslmode=require, or verify-full.")));
 	verify_token(port, receive_token(port));
 	if (am_walsender && like_aurora && !for_replication)
-		refuse(port, "rds.iam_auth_for_replication is off");
+		refuse_token(port, "rds.iam_auth_for_replication is off");
 	note_identity(port, uaPAM);
 }
 
