@@ -24,11 +24,11 @@ NOW = CatalogVersion()
 @pytest.mark.parametrize(
     ("comment", "migrated"),
     [
-        (None, 12),
-        ("a user's words", 12),
-        ("Boreal itself; catalogs 2 with module", 12),
-        ("Boreal itself; catalogs 5", 12),
-        ("Boreal itself; catalogs 9 with module", 12),
+        (None, 13),
+        ("a user's words", 13),
+        ("Boreal itself; catalogs 2 with module", 13),
+        ("Boreal itself; catalogs 5", 13),
+        ("Boreal itself; catalogs 9 with module", 13),
         ("Boreal itself; catalogs 99", 99),
     ],
 )
@@ -38,7 +38,7 @@ def test_versions_that_need_a_migration(comment, migrated):
     assert str(version.migrated()) == f"Boreal itself; catalogs {migrated} with module"
 
 
-@pytest.mark.parametrize("number", [12, 99])
+@pytest.mark.parametrize("number", [13, 99])
 def test_a_current_or_newer_version_is_left_alone(number):
     version = CatalogVersion.parse(f"Boreal itself; catalogs {number} with module")
     assert version == version.migrated()
