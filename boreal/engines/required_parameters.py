@@ -30,6 +30,11 @@ Boreal.
 
 See https://docs.aws.amazon.com/AmazonRDS/latest/AuroraUserGuide/zero-etl.setting-up.html
 """
+_DEFAULTS_FOR_INTEGRATION: Final = {
+    "binlog_row_image": "FULL",
+    "binlog_transaction_compression": "0",
+}
+"""The parameters of a MySQL group that Aurora requires to keep their defaults."""
 _FLAGS: Final = {
     **dict.fromkeys(("1", "on", "true", "yes"), "1"),
     **dict.fromkeys(("0", "off", "false", "no"), "0"),
@@ -45,8 +50,10 @@ def for_blue_green(engine: str, values: Mapping[str, str]) -> dict[str, str]:
 
 def for_integration(engine: str, values: Mapping[str, str]) -> dict[str, str]:
     """The parameters that an integration's source needs, given its present `values`."""
-    of_aurora = _FOR_INTEGRATION_ON_AURORA[engine] if like_aurora.is_on(values) else {}
-    return _FOR_INTEGRATION[engine] | of_aurora
+    if not like_aurora.is_on(values):
+        return dict(_FOR_INTEGRATION[engine])
+    defaults = {name: x for name, x in _DEFAULTS_FOR_INTEGRATION.items() if name in values}
+    return _FOR_INTEGRATION[engine] | _FOR_INTEGRATION_ON_AURORA[engine] | defaults
 
 
 def lacking(required: Mapping[str, str], values: Mapping[str, str]) -> dict[str, str]:

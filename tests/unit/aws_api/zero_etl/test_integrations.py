@@ -13,6 +13,7 @@ import pytest
 from aws_api.cloudwatch.integrations import samples
 from aws_api.rds.events.integrations import derive
 from aws_api.rds.integration_status import observe, report
+from boreal.engines import MYSQL, required_parameters
 from boreal.rpc.generated.warehouse_pb2 import IntegrationStatus
 from tests.support.aws_api.fake_control import opt_out
 from tests.support.aws_api.policies import allow, deny
@@ -197,6 +198,14 @@ def test_a_group_takes_auroras_parameters_for_zero_etl(rds, family):
     assert rds.control.settings.get("shop", {}) == {
         name: value for name, value in chosen.items() if name != "binlog_row_image"
     }
-    wrong = [given[-1] | {"ParameterValue": "minimal"}]
+    wrong = [given[-1] | {"ParameterValue": "half"}]
     refused = rds.refusal("ModifyDBClusterParameterGroup", **group, Parameters=wrong)
     assert "can only be" in refused.message
+
+
+def test_a_source_needs_full_row_images_although_the_server_always_has_them():
+    values = required_parameters.for_integration(MYSQL, {})
+    for image, lacking in (("full", {}), ("minimal", {"binlog_row_image": "FULL"})):
+        values["binlog_row_image"] = image
+        required = required_parameters.for_integration(MYSQL, values)
+        assert required_parameters.lacking(required, values) == lacking
