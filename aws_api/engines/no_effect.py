@@ -33,53 +33,6 @@ FIXED_IN_MYSQL: Final = {
 """The MySQL settings whose values Boreal fixes on a writer, under RDS's names. A parameter group
 accepts no other values for them.
 """
-_TUNING_IN_MYSQL: Final = {
-    # Aurora's own features and storage
-    ",0,1": """aurora_enable_memory_management aurora_in_memory_relaylog aurora_pq
-        aurora_jemalloc_background_thread aurora_jemalloc_tcache_enabled
-        aurora_use_vector_instructions innodb_trx_commit_allow_data_loss innodb_random_read_ahead"""
-    # MyISAM, and replication from an outside source
-    """ keep_files_on_create low_priority_updates myisam_use_mmap replica_preserve_commit_order
-        replica_sql_verify_checksum"""
-    # Removed from MySQL 8.4
-    """
-        timed_mutexes""",
-    # Aurora's own features and storage
-    f",0-{2**64 - 1}": """aurora_binlog_replication_sec_index_parallel_workers
-        aurora_fwd_writer_idle_timeout aurora_fwd_writer_max_connections_pct
-        aurora_jemalloc_dirty_decay_ms aurora_mask_password_hashes_type host_cache_size
-        innodb_adaptive_max_sleep_delay innodb_aurora_max_partitions_for_range
-        innodb_autoextend_increment
-        innodb_compression_failure_threshold_pct innodb_compression_level
-        innodb_compression_pad_pct_max innodb_concurrency_tickets innodb_lru_scan_depth
-        innodb_read_ahead_threshold innodb_rollback_segments
-        innodb_thread_sleep_delay"""
-    # MyISAM
-    """ bulk_insert_buffer_size flush_time
-        key_buffer_size key_cache_age_threshold key_cache_block_size key_cache_division_limit
-        max_binlog_stmt_cache_size myisam_data_pointer_size myisam_max_sort_file_size
-        myisam_sort_buffer_size preload_buffer_size"""
-    # Replication from an outside source, and the binlog's internals
-    """ binlog_transaction_compression_level_zstd binlog_transaction_dependency_history_size
-        innodb_replication_delay replica_checkpoint_group
-        replica_checkpoint_period replica_parallel_workers replica_pending_jobs_size_max
-        replica_transaction_retries rpl_read_size sync_master_info sync_relay_log_info
-        sync_source_info"""
-    # MySQL 8.4 ignores these
-    """ binlog_max_flush_queue_time delayed_insert_limit delayed_insert_timeout delayed_queue_size
-        max_delayed_threads max_insert_delayed_threads query_prealloc_size
-        transaction_prealloc_size""",
-    # Any text
-    "": """aurora_oom_response concurrent_insert delay_key_write
-        myisam_stats_method server_audit_events server_audit_excl_users server_audit_incl_users""",
-    ",CRC32,NONE": "binlog_checksum",
-    ",COMMIT_ORDER,WRITESET,WRITESET_SESSION": "binlog_transaction_dependency_tracking",
-    ",DATABASE,LOGICAL_CLOCK": "replica_parallel_type",
-    "1,0,2": "innodb_flush_log_at_trx_commit",  # every commit is durable
-}
-"""The names of MySQL parameters that have no effect in Boreal, grouped by their allowed values in
-the form that `_table` takes.
-"""
 
 
 def _data_type(allowed: str) -> str:
@@ -165,7 +118,7 @@ PARAMETERS: Final[Mapping[str, Mapping[str, Parameter]]] = {
         ("aurora_parallel_query", "0,1"),
         ("server_audit_logging", "0,1"),
         ("server_audit_logs_upload", "0,1"),
-        *((name, allowed) for allowed, names in _TUNING_IN_MYSQL.items() for name in names.split()),
+        ("innodb_flush_log_at_trx_commit", "1,0,2"),  # every commit is durable
         is_static=False,
     )
     | _stored(stored_only.MYSQL_DYNAMIC, stored_only.MYSQL_STATIC),

@@ -60,16 +60,41 @@ POSTGRES_STATIC: Final = {
     "": _each("babelfishpg_tsql.{}", "default_locale migration_mode server_collation_name"),
 }
 
+# Those of Aurora's own features and storage, of MyISAM, of replication from an outside source and
+# of the binlog's internals, and those that MySQL 8.4 ignores or lacks.
 MYSQL_DYNAMIC: Final = {
-    _FLAG: """aurora_full_double_precision_in_json aurora_tmptable_enable_per_table_limit
+    _FLAG: """aurora_enable_memory_management aurora_full_double_precision_in_json
+        aurora_in_memory_relaylog aurora_jemalloc_background_thread aurora_jemalloc_tcache_enabled
+        aurora_pq aurora_tmptable_enable_per_table_limit aurora_use_vector_instructions
         binlog_order_commits binlog_transaction_compression innodb_adaptive_flushing
-        innodb_aurora_instant_alter_column_allowed log_slow_replica_statements
-        performance_schema_show_processlist""",
-    _LARGE: """aurora_lambda_request_timeout aurora_ml_inference_timeout aurora_transaction_timeout
-        gtid_executed_compression_period innodb_max_dirty_pages_pct max_binlog_cache_size
-        performance_schema_max_digest_sample_age server_audit_query_log_limit""",
-    "": """aurora_load_from_s3_role aurora_select_into_s3_role binlog_row_value_options
-        innodb_ft_aux_table log_error_suppression_list"""
+        innodb_aurora_instant_alter_column_allowed innodb_random_read_ahead
+        innodb_trx_commit_allow_data_loss keep_files_on_create log_slow_replica_statements
+        low_priority_updates myisam_use_mmap performance_schema_show_processlist
+        replica_preserve_commit_order replica_sql_verify_checksum timed_mutexes""",
+    _LARGE: """aurora_binlog_replication_sec_index_parallel_workers aurora_fwd_writer_idle_timeout
+        aurora_fwd_writer_max_connections_pct aurora_jemalloc_dirty_decay_ms
+        aurora_lambda_request_timeout aurora_mask_password_hashes_type aurora_ml_inference_timeout
+        aurora_transaction_timeout binlog_max_flush_queue_time
+        binlog_transaction_compression_level_zstd binlog_transaction_dependency_history_size
+        bulk_insert_buffer_size delayed_insert_limit delayed_insert_timeout delayed_queue_size
+        flush_time gtid_executed_compression_period host_cache_size innodb_adaptive_max_sleep_delay
+        innodb_aurora_max_partitions_for_range innodb_autoextend_increment
+        innodb_compression_failure_threshold_pct innodb_compression_level
+        innodb_compression_pad_pct_max innodb_concurrency_tickets innodb_lru_scan_depth
+        innodb_max_dirty_pages_pct innodb_read_ahead_threshold innodb_replication_delay
+        innodb_rollback_segments innodb_thread_sleep_delay key_buffer_size key_cache_age_threshold
+        key_cache_block_size key_cache_division_limit max_binlog_cache_size
+        max_binlog_stmt_cache_size max_delayed_threads max_insert_delayed_threads
+        myisam_data_pointer_size myisam_max_sort_file_size myisam_sort_buffer_size
+        performance_schema_max_digest_sample_age preload_buffer_size query_prealloc_size
+        replica_checkpoint_group replica_checkpoint_period replica_parallel_workers
+        replica_pending_jobs_size_max replica_transaction_retries rpl_read_size
+        server_audit_query_log_limit sync_master_info sync_relay_log_info sync_source_info
+        transaction_prealloc_size""",
+    "": """aurora_load_from_s3_role aurora_oom_response aurora_select_into_s3_role
+        binlog_row_value_options concurrent_insert delay_key_write innodb_ft_aux_table
+        log_error_suppression_list myisam_stats_method server_audit_events server_audit_excl_users
+        server_audit_incl_users"""
     + _each("aws_default_{}_role", "bedrock comprehend lambda logs s3 sagemaker")
     + _each("innodb_monitor_{}", "disable reset reset_all")
     # For replication from an outside source
@@ -78,6 +103,9 @@ MYSQL_DYNAMIC: Final = {
     ",GLOBAL,SESSION,EVENTUAL": "aurora_replica_read_consistency",
     ",IGNORE_ERROR,ABORT_SERVER": "binlog_error_action",
     ",FULL,MINIMAL,NOBLOB": "binlog_row_image",
+    ",CRC32,NONE": "binlog_checksum",
+    ",COMMIT_ORDER,WRITESET,WRITESET_SESSION": "binlog_transaction_dependency_tracking",
+    ",DATABASE,LOGICAL_CLOCK": "replica_parallel_type",
     ",0,NO_CHAIN": "completion_type",
 }
 MYSQL_STATIC: Final = {
