@@ -468,3 +468,8 @@ def test_the_password_works_after_a_backtrack_and_a_restart(cluster, rds, secret
     rds.modify_db_cluster(DBClusterIdentifier="oldest", MasterUserPassword="correct-horse")
     ask("select", of=oldest, password="correct-horse")
     deleted(rds, "oldest")
+
+
+def test_the_other_services_refuse_what_aws_refuses(secrets):
+    with pytest.raises(ClientError, match=r"ValidationException.*--no-like-aurora"):
+        secrets.create_secret(Name="shop:login", SecretString="x")
