@@ -285,6 +285,11 @@ def test_the_mysql_volume_has_got_auroras_procedures(upgraded):
     shop.query("call mysql.rds_set_read_only(0)")
 
 
+def test_the_mysql_volume_has_usable_log_tables(upgraded):
+    shop = clone_and_mysql(upgraded.main)[1]
+    assert shop.query("select count(*) from mysql.slow_log") == [(0,)]
+
+
 def test_an_unlogged_table_has_its_rows_and_now_passes_them_to_a_clone(upgraded):
     shown = "select n, relpersistence from scratch, pg_class where relname = 'scratch'"
     with clone(upgraded.main, "c") as copy:

@@ -25,6 +25,7 @@ from boreal.engines.mysql.items import NO_SPACE, PAGE_BYTES
 from boreal.engines.mysql.volume_state import VolumeFile, VolumeState
 from boreal.system import libraries
 from boreal.system.accounts import Account
+from compute_node.engines.mysql.server import log_tables
 from compute_node.engines.mysql.shim.start_reads import BlockRange
 
 VDL = struct.Struct("<Q")
@@ -144,10 +145,12 @@ def prepare(
     `state.end`, and InnoDB's redo at `state.redo_sn`. Without `wal_socket`, writes stay local.
     The `Lease` of `page_socket` must exist. The shim creates `handover_socket`.
     """
+    # Volumes up to release 1.2 have unused copies of the log tables' files, which are local now.
+    files = [x for _, x in sorted(state.files.items()) if x.name not in log_tables.EMPTY_FILES]
     start = [
         _START_HEADER.pack(
             _START_FORMAT,
-            len(state.files),
+            len(files),
             len(prefetch),
             state.next_file,
             state.end,
@@ -160,7 +163,7 @@ def prepare(
     sockets = (page_socket, wal_socket, handover_socket)
     paths = (data_dir, run_dir / _COUNTERS, *sockets)
     start.extend(_string(path.absolute() if path else "") for path in paths)
-    for _, file in sorted(state.files.items()):
+    for file in files:
         start.append(_START_FILE.pack(file.number, file.space, file.size_bytes, _hole_blocks(file)))
         start.append(_string(file.name))
     start.extend(_START_RANGE.pack(*blocks) + _string(name) for name, *blocks in prefetch)
