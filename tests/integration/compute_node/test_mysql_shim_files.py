@@ -9,12 +9,14 @@ import os
 import subprocess
 import sys
 import textwrap
+from dataclasses import replace
 
 import pytest
 
 from boreal.engines.mysql import items
 from boreal.engines.mysql.items import PAGE_BYTES
 from boreal.engines.mysql.redo_file import lsn_of
+from boreal.engines.mysql.volume_state import VolumeFile
 from compute_node.engines.mysql import shim
 from compute_node.engines.mysql.server import log_tables
 from tests.support.compute_node.mysql_volume import SYSTEM, MemoryVolume, agent_of
@@ -99,6 +101,19 @@ def volume():
 )
 def test_which_files_belong_to_the_volume(name, in_volume, tablespace):
     assert (shim.is_volume_file(name), shim.is_tablespace(name)) == (in_volume, tablespace)
+
+
+def test_an_older_volumes_copies_of_the_log_tables_are_not_used(volume):
+    state = volume.state()
+    copies = {
+        number: VolumeFile(number=number, name=name, size_bytes=len(content), space=items.NO_SPACE)
+        for number, (name, content) in enumerate(log_tables.EMPTY_FILES.items(), state.next_file)
+    }
+    volume._first_state = replace(state, files={**state.files, **copies}, next_file=max(copies) + 1)
+    with agent_of(volume) as agent:
+        run(agent, "open('mysql/slow_log.CSV', 'w').write('a row'); os.mkdir('d')")
+        until(lambda: "d" in volume.state().directories, "the later change")
+    assert b"a row" not in volume.wal
 
 
 RANDOM_CHANGES = """
