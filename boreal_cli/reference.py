@@ -87,7 +87,8 @@ def _index() -> str:
 
 
 def _paragraphs(command: click.Command) -> list[str]:
-    return inspect.cleandoc(command.help or "").split("\n\n")
+    texts = (inspect.cleandoc(command.help or ""), *filter(None, [command.epilog]))
+    return "\n\n".join(texts).split("\n\n")
 
 
 def _description(path: str, command: click.Command) -> Iterator[str]:

@@ -24,7 +24,6 @@ from boreal_cli.common import Verbs, not_empty, on_command_line
 from lab import (
     application_spec,
     artifacts,
-    builtin_experiments,
     cluster_fixture,
     runner,
     stored_ids,
@@ -34,48 +33,18 @@ from lab.application_spec import ApplicationSpec
 from lab.checkers import errors_end
 from lab.deployment_options import DeploymentOptions
 from lab.deployments.deployment import Deployment
-from lab.deployments.regions import GlobalDeployment
+from lab.deployments.local import LocalDeployment
 from lab.display import Display
-from lab.experiment import COMMAND, MAX_CLIENTS, ExpectationSpec, Experiment, WorkloadSpec
+from lab.experiment import COMMAND, MAX_CLIENTS, Experiment, WorkloadSpec
 from lab.faults_spec import MAX_DURATION_S
 from lab.rehearse_results import Outcome, as_junit, conclusion, outcome_of
 from lab.result import Result, VerdictStatus
-from lab.verdicts import APPLICATION_RUNS, ENOUGH_HAPPENED
+from lab.scenarios import PREFIX, SCENARIOS, NotApplicable, Selection
+from lab.verdicts import APPLICATION_RUNS
 from lab.workloads.command import MAX_TIMEOUT_S, STORED_IDS_OPTION
 
-SCENARIOS = ("failover", "killed-writer", "silent-writer", "reboot", "lost-reader")
-_KILLED, _SILENT = "killed-writer", "silent-writer"
-_STALL_S = 1.0
-"""How long commits stall before the writer is lost in the scenario `silent-writer`.
-
-Without a stall, an application that connects for each request would rarely lose a session.
-"""
 _ON_APPLICATION = (errors_end.NAME, stored_ids.NAME, APPLICATION_RUNS)
-_PREFIX = "rehearse-"
 _Verb = Callable[..., None]
-
-
-def experiment_of(
-    scenario: str, application: ApplicationSpec, checks: Sequence[WorkloadSpec], within_s: float
-) -> Experiment:
-    """Build a scenario's experiment from its file of faults, the application and its checks."""
-    experiment = builtin_experiments.read(_PREFIX + scenario)
-    (trigger,) = experiment.triggers
-    if scenario == _SILENT:
-        stalling = tuple(replace(action, stalls_s=_STALL_S) for action in trigger.choices)
-        trigger = replace(trigger, choices=stalling)
-    return replace(
-        experiment,
-        triggers=(trigger,),
-        application=replace(
-            application, silent=scenario == _SILENT, closes_idle_sessions=scenario == _KILLED
-        ),
-        loads=tuple(checks),
-        expectations=(
-            ExpectationSpec(name=errors_end.NAME, bound=within_s),
-            ExpectationSpec(name=ENOUGH_HAPPENED, bound=1),
-        ),
-    )
 
 
 def _duration(
@@ -109,7 +78,9 @@ def main() -> None:
 
 
 @main.command(
-    context_settings={"help_option_names": ["-h", "--help"], "allow_interspersed_args": False}
+    context_settings={"help_option_names": ["-h", "--help"], "allow_interspersed_args": False},
+    epilog="\b\nThe scenarios are:\n"
+    + "\n".join(f"  {each.name:<14} {each.what}" for each in SCENARIOS.values()),
 )
 @click.argument("command", nargs=-1, required=True, metavar="-- COMMAND...")
 @click.option(
@@ -276,14 +247,6 @@ def rehearse(
     usage error. See docs/rehearse.md.
 
     \b
-    The scenarios are:
-      failover       a planned failover promotes the reader
-      killed-writer  the writer is killed, and its connections are closed
-      silent-writer  the writer is lost, and its connections stop responding
-      reboot         the writer restarts, and remains the writer
-      lost-reader    a reader is killed
-
-    \b
     Examples:
       boreal rehearse --check 'curl -fsS -d item=tea localhost:8000/orders' -- ./my-server
       boreal rehearse --check ./place-order --stored-ids 'select id from orders' -- ./my-server
@@ -322,7 +285,7 @@ def rehearse(
     ]
     experiments = {
         name: replace(
-            experiment_of(name, application, loads, within_s),
+            SCENARIOS[name].experiment(application, loads, within_s),
             engine=engine,
             like_aurora=like_aurora,
         )
@@ -391,15 +354,23 @@ def _run(
     cluster_fixture.undo_leftovers()
     largest = max(experiments.values(), key=lambda each: each.readers)
     with options.fixture(progress) as fixture, fixture(largest) as deployment:
-        assert not isinstance(deployment, GlobalDeployment)  # noqa: S101 - for the type checker
+        assert isinstance(deployment, LocalDeployment)  # noqa: S101 - for the type checker
         if setup:
             with progress.waiting("running the set-up command ..."):
-                set_up(setup, deployment.state_dir, report_dir / f"{_PREFIX}setup.log")
+                set_up(setup, deployment.state_dir, report_dir / f"{PREFIX}setup.log")
+        selection = Selection(list(experiments), deployment)
         for number, (name, experiment) in enumerate(experiments.items(), 1):
             progress.log(f"[{number}/{len(experiments)}] {name}: {experiment.description}")
             try:
-                result = runner.run(
-                    experiment, 1, deployment, progress, _command_line(context, name)
+                selection.check(name)
+                command, on_ready = _command_line(context, name), partial(selection.check, name)
+                result = runner.run(experiment, 1, deployment, progress, command, on_ready)
+            except NotApplicable as why:
+                outcome = Outcome(
+                    scenario=name,
+                    holds=VerdictStatus.VOID,
+                    summary=f"does not apply: {why}",
+                    skipped=not context.params["scenarios"],
                 )
             except BorealError as error:
                 if number == 1:

@@ -70,12 +70,18 @@ def unsupported(experiment: Experiment, engine: str) -> str:
 
 
 def run(
-    experiment: Experiment, seed: int, deployment: Deployment, display: Display, command: str
+    experiment: Experiment,
+    seed: int,
+    deployment: Deployment,
+    display: Display,
+    command: str,
+    on_ready: Callable[[Application], None] = lambda _: None,
 ) -> Result:
     """Run an experiment on a locked cluster. Its faults are undone in any case.
 
-    `command` goes into the report. ProcessFailed if the cluster is unhealthy at the start,
-    BadUsage if its engine does not fit.
+    `command` goes into the report. `on_ready` is called once the application works, before any
+    fault. ProcessFailed if the cluster is unhealthy at the start, BadUsage if its engine does not
+    fit.
     """
     healthy_status(deployment)
     if why := unsupported(experiment, engine_of(deployment.dsn())):
@@ -92,6 +98,7 @@ def run(
     with ExitStack() as stack:
         with display.waiting("starting the application ..."):
             application = stack.enter_context(start())
+        on_ready(application)
         # One that has not survived stays, so that the verdicts say what has ended.
         if experiment.application.closes_idle_sessions and application.survives_idle_close():
             stack.close()

@@ -18,7 +18,7 @@ import pytest
 from boreal.local import aws
 from boreal.local.ports import free_ports
 from boreal.testing import Cluster
-from lab.rehearse import SCENARIOS
+from lab.scenarios import SCENARIOS
 from tests.released.json_fields import check_fields
 from tests.support.command import BOREAL
 from tests.support.lab import pooled_server
@@ -72,7 +72,7 @@ def test_a_careful_pool_recovers_from_a_failover(cluster, tmp_path):
 def test_a_naive_pool_fails_with_its_causes_and_spoils_no_later_scenario(cluster, tmp_path):
     options = (f"--data-dir={cluster.directory}", "--stale-dns=2s", "--json")
     code, found = _outcomes(_rehearse(tmp_path, "naive", *options))
-    assert (code, tuple(found)) == (1, SCENARIOS)
+    assert (code, tuple(found)) == (1, tuple(SCENARIOS))
     assert found["failover"]["cause"]["title"] == "writes reach a reader"
     assert "#writes-reach-a-reader" in Path(found["failover"]["report"]).read_text()
     assert found["silent-writer"]["cause"]["title"] == "sessions hang"

@@ -18,6 +18,7 @@ from lab.application_spec import ApplicationSpec
 from lab.deployment_options import DeploymentOptions
 from lab.experiment import parse
 from lab.runner import VOCABULARY
+from lab.scenarios import SCENARIOS
 from lab.workloads.command import Command
 from tests.support.lab.processes import is_running
 from tests.support.waiting import until
@@ -82,7 +83,7 @@ def test_faults_on_a_clone_spare_the_processes_of_the_fleet(tmp_path):
     zone_lost = builtin_experiments.read("zone-lost")
     DeploymentOptions(data_dir=tmp_path, cluster="main").check(zone_lost)
     clone = DeploymentOptions(data_dir=tmp_path, cluster="trial")
-    for name in rehearse.SCENARIOS:
+    for name in SCENARIOS:
         clone.check(builtin_experiments.read(f"rehearse-{name}"))
     with pytest.raises(BadUsage, match="affects the whole fleet"):
         clone.check(zone_lost)
@@ -104,7 +105,7 @@ def test_a_cluster_of_a_fleet_that_does_not_exist_names_the_remedy(tmp_path):
 
 def test_the_scenarios_reach_idle_sessions_and_requests_in_flight():
     killed, silent = (
-        rehearse.experiment_of(name, ApplicationSpec(run="true"), (), 30)
+        SCENARIOS[name].experiment(ApplicationSpec(run="true"), (), 30)
         for name in ("killed-writer", "silent-writer")
     )
     assert killed.application.closes_idle_sessions

@@ -1,0 +1,103 @@
+"""The scenarios of `boreal rehearse`, and when each of them applies."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+from lab import builtin_experiments
+from lab.application import Application
+from lab.application_spec import ApplicationSpec
+from lab.checkers import errors_end
+from lab.deployments.local import LocalDeployment
+from lab.experiment import ExpectationSpec, Experiment, WorkloadSpec
+from lab.verdicts import ENOUGH_HAPPENED
+
+PREFIX: Final = "rehearse-"
+"""The beginning of the names of the scenarios' built-in experiments."""
+_STALL_S: Final = 1.0
+"""How long commits stall before the writer is lost in the scenario `silent-writer`.
+
+Without a stall, an application that connects for each request would rarely lose a session.
+"""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Scenario:
+    """One event that Aurora can cause, as a built-in experiment with a user's application."""
+
+    name: str
+    what: str
+    """What happens, in one line for `--help`."""
+    obstacle: Callable[[Application, LocalDeployment], str] = lambda _application, _cluster: ""
+    """Returns why the scenario does not apply to a working application; empty if it does."""
+    silent: bool = False
+    """Whether commits stall before the fault, and the lost writer's sessions get no packet."""
+    closes_idle_sessions: bool = False
+
+    def experiment(
+        self, application: ApplicationSpec, checks: Sequence[WorkloadSpec], within_s: float
+    ) -> Experiment:
+        """Build the experiment from its file of faults, the application and its checks."""
+        experiment = builtin_experiments.read(PREFIX + self.name)
+        (trigger,) = experiment.triggers
+        if self.silent:
+            stalling = tuple(replace(action, stalls_s=_STALL_S) for action in trigger.choices)
+            trigger = replace(trigger, choices=stalling)
+        return replace(
+            experiment,
+            triggers=(trigger,),
+            application=replace(
+                application, silent=self.silent, closes_idle_sessions=self.closes_idle_sessions
+            ),
+            loads=tuple(checks),
+            expectations=(
+                ExpectationSpec(name=errors_end.NAME, bound=within_s),
+                ExpectationSpec(name=ENOUGH_HAPPENED, bound=1),
+            ),
+        )
+
+
+SCENARIOS: Final = {
+    each.name: each
+    for each in (
+        Scenario(name="failover", what="a planned failover promotes the reader"),
+        Scenario(
+            name="killed-writer",
+            what="the writer is killed, and its connections are closed",
+            closes_idle_sessions=True,
+        ),
+        Scenario(
+            name="silent-writer",
+            what="the writer is lost, and its connections stop responding",
+            silent=True,
+        ),
+        Scenario(name="reboot", what="the writer restarts, and remains the writer"),
+        Scenario(name="lost-reader", what="a reader is killed"),
+    )
+}
+
+
+class NotApplicable(Exception):
+    """A scenario does not apply to the application. The argument says why."""
+
+
+class Selection:
+    """Decides which scenarios apply, once, when the application first works."""
+
+    def __init__(self, names: Sequence[str], cluster: LocalDeployment) -> None:
+        self._names, self._cluster = names, cluster
+        self._obstacles: dict[str, str] = {}
+
+    def check(self, name: str, application: Application | None = None) -> None:
+        """Raise NotApplicable if a scenario is known not to apply.
+
+        `application` is the running application, if its checks have succeeded.
+        """
+        if application and not self._obstacles:
+            self._obstacles = {
+                each: SCENARIOS[each].obstacle(application, self._cluster) for each in self._names
+            }
+        if why := self._obstacles.get(name):
+            raise NotApplicable(why)
