@@ -157,7 +157,7 @@ def _exec_postgres_client(login: Login, name: str, arguments: Sequence[str]) -> 
 
         variables["LD_LIBRARY_PATH"] = str(program.parent.with_name("lib"))
         program = repack_client()
-    os.execve(program, [program, *arguments], for_client(variables))  # noqa: S606 - it takes over
+    os.execve(program, [str(program), *arguments], for_client(variables))  # noqa: S606 - it takes over
 
 
 def _exec_mysql_client(
