@@ -11,8 +11,8 @@ from boreal.engines.mysql import items, redo_file
 from boreal.engines.mysql.volume_state import VolumeState
 from boreal.system.accounts import Account
 from boreal.types import VolumeId
-from compute_node.engines.mysql.server import log_tables
 from compute_node.engines.mysql.server.session import Session
+from compute_node.engines.mysql.shim import log_tables
 from compute_node.removal import remove_tree
 
 _UUID_NAMESPACE = uuid.UUID("b04ea100-7e0b-4c1d-9a57-3f6d1c0a5e84")

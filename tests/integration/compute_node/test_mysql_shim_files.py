@@ -18,7 +18,7 @@ from boreal.engines.mysql.items import PAGE_BYTES
 from boreal.engines.mysql.redo_file import lsn_of
 from boreal.engines.mysql.volume_state import VolumeFile
 from compute_node.engines.mysql import shim
-from compute_node.engines.mysql.server import log_tables
+from compute_node.engines.mysql.shim import log_tables
 from tests.support.compute_node.mysql_volume import SYSTEM, MemoryVolume, agent_of
 from tests.support.storage_node.mysql_history import init_page, write_string
 from tests.support.waiting import TIMEOUT_S, until

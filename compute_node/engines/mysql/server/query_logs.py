@@ -15,9 +15,9 @@ import pymysql
 from boreal.observability import logs
 from boreal.system.accounts import Account
 from compute_node.config import ComputeConfig
-from compute_node.engines.mysql.server import log_tables
 from compute_node.engines.mysql.server.configuration import data_directory
 from compute_node.engines.mysql.server.session import Session
+from compute_node.engines.mysql.shim import log_tables
 from compute_node.server_logs import ERROR, GENERAL, SLOW_QUERY, ServerLog, Tail, directory_id
 
 _FLUSHED_AS: Final = {ERROR: "ERROR", SLOW_QUERY: "SLOW", GENERAL: "GENERAL"}

@@ -25,7 +25,7 @@ from boreal.engines.mysql.items import NO_SPACE, PAGE_BYTES
 from boreal.engines.mysql.volume_state import VolumeFile, VolumeState
 from boreal.system import libraries
 from boreal.system.accounts import Account
-from compute_node.engines.mysql.server import log_tables
+from compute_node.engines.mysql.shim import log_tables
 from compute_node.engines.mysql.shim.start_reads import BlockRange
 
 VDL = struct.Struct("<Q")

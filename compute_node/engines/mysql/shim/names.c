@@ -102,7 +102,7 @@ boreal_file_kind(const char *name)
 		return FILE_LOCAL;
 	if (has_tablespace_suffix(name))
 		return FILE_TABLESPACE;
-	/* Each instance has its own log tables (server/log_tables.py). */
+	/* Each instance has its own log tables (log_tables.py). */
 	if (starts_with(name, "mysql/general_log.CS") || starts_with(name, "mysql/slow_log.CS"))
 		return FILE_LOCAL;
 	/* In a schema: SDI files. FLUSH TABLES FOR EXPORT writes a .cfg until UNLOCK TABLES. */

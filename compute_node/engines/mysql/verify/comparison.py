@@ -17,7 +17,7 @@ from boreal.engines.mysql.redo_file import lsn_of
 from boreal.engines.mysql.volume_state import VolumeFile, VolumeState
 from boreal.errors import BorealError
 from boreal.types import BlockNumber, Lsn, NodeName, RelationFork
-from compute_node.engines.mysql.server import log_tables
+from compute_node.engines.mysql.shim import log_tables
 from compute_node.engines.mysql.verify import compare
 from compute_node.engines.mysql.verify.compare import RedoRange, Verdict
 from compute_node.verify.comparison import Verification

@@ -20,9 +20,10 @@ from boreal.errors import BadUsage
 from boreal.model import name_case
 from boreal.model.capacity import CapacityRange
 from boreal.model.instance_size import Size, write_size
-from compute_node.engines.mysql.server import log_tables, password_rules, query_logs
+from compute_node.engines.mysql.server import password_rules, query_logs
 from compute_node.engines.mysql.server.clients import current_activity
 from compute_node.engines.mysql.server.user_settings import UserSettings
+from compute_node.engines.mysql.shim import log_tables
 from compute_node.server_logs import ROTATE_AT_BYTES
 from tests.support.prepared_mysql import run
 

@@ -1,7 +1,7 @@
 """The files of `mysql.general_log` and `mysql.slow_log`, which `log_output=TABLE` fills.
 
 As on Aurora, each instance has its own rows. So these CSV tables' files are not in the volume
-(shim/names.c): a reader can write them, and logging a statement writes no WAL.
+(names.c): a reader can write them, and logging a statement writes no WAL.
 """
 
 from __future__ import annotations
