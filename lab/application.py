@@ -23,10 +23,10 @@ from boreal.errors import BadUsage, ProcessFailed
 from boreal.local.ports import free_ports
 from boreal.names import HOST
 from boreal.operations.stored_writes import compare
+from boreal.recovery.evidence import Symptoms
 from boreal_launcher import AS_MODULE
 from lab import stored_ids
 from lab.application_spec import ApplicationSpec
-from lab.checkers.application_evidence import Symptoms
 from lab.checkers.lost_processes import LASTING_S, is_complete
 from lab.process_group import SHELL, ProcessGroup, describe_exit, tail
 from lab.process_watch import ProcessWatch

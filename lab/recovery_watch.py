@@ -6,10 +6,11 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 
+from boreal.recovery.evidence import Observation, Sample
+from boreal.recovery.judge import OBSERVED_S
 from lab.application import Application
 from lab.aws_traffic import statements_through_aws
 from lab.checkers import errors_end, lost_processes
-from lab.checkers.application_evidence import Observation, Sample, lost_readers
 from lab.cluster_counters import ClusterCounters
 from lab.deployments.deployment import Deployment
 from lab.display import Display
@@ -72,7 +73,7 @@ def watch(
         return None
     fault_s = errors_end.last_fault_s(faults)
     deadline_s = fault_s + bound_s
-    end_s = deadline_s + errors_end.OBSERVED_S
+    end_s = deadline_s + OBSERVED_S
     if not (application and experiment.application):
         with display.load(end_s) as show:
             while (now_s := clock()) < end_s:
@@ -91,7 +92,7 @@ def watch(
                 settled_s=errors_end.settled_s(roles(), faults, experiment.application.stale_dns_s),
                 samples=sampler.samples,
                 sample_error=sampler.counters.error,
-                lost_readers=lost_readers(roles(), faults),
+                lost_readers=errors_end.lost_readers(roles(), faults),
                 counts_writes=any(command.stored_ids for command in loads.commands),
                 late_output=application.output(timely_bytes) if now_s >= end_s else "",
                 uses_python_wrapper=application.uses_python_wrapper,

@@ -4,23 +4,14 @@ from __future__ import annotations
 
 import textwrap
 from dataclasses import dataclass, field
-from enum import StrEnum
 
+from boreal.recovery.judge import VerdictStatus as VerdictStatus  # noqa: PLC0414 - a re-export
 from lab.history import Operation
 
 Samples = tuple[tuple[float, float | None], ...]
 """A series of (time, value), in order. A value, or None for no value, holds until the next."""
 WARNING = "warning: "
 """The prefix of a line of evidence that is only a warning, and does not change its verdict."""
-
-
-class VerdictStatus(StrEnum):
-    """Whether an expectation was met."""
-
-    PASSED = "passed"
-    FAILED = "failed"
-    VOID = "void"
-    """Too little happened to decide."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from lab.checkers.application_evidence import Observation, refusals
+from boreal.recovery.evidence import Observation, refusals
 from lab.result import Cause
 
 _READ_ONLY = re.compile(r"in a read.only transaction|--(super-)?read-only option", re.IGNORECASE)

@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import pytest
 
+from boreal.recovery.evidence import Observation, Sample, Symptoms
 from lab.checkers import errors_end
-from lab.checkers.application_evidence import Observation, Sample, Symptoms, lost_readers
 from lab.checkers.causes import SESSIONS_HANG, WRAPPER_MISSES_THE_WRITER, WRITES_REACH_A_READER
 from lab.result import Fault, Span, VerdictStatus
 from tests.support.lab.histories import OK, UNKNOWN, operation
@@ -231,4 +231,4 @@ def test_the_endpoint_is_stale_until_the_former_writer_has_been_a_reader(first, 
 )
 def test_only_a_fault_of_readers_needs_no_commit_afterwards(first, second, hit, lost):
     roles = {"db-1": _roles((0, "writer"), *first), "db-2": _roles((0, "reader"), *second)}
-    assert lost_readers(roles, [replace(_FAULTS[0], hit=(hit,))]) == lost
+    assert errors_end.lost_readers(roles, [replace(_FAULTS[0], hit=(hit,))]) == lost

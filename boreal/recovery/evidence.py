@@ -10,8 +10,17 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 
-from lab.result import Fault, Span
-from lab.roles import WRITER
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Check:
+    """One attempt to use the application or the database."""
+
+    name: str
+    """Which of several kinds of check it was."""
+    asked_s: float
+    ended_s: float
+    succeeded: bool
+    error: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,7 +56,7 @@ class Sample:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Observation:
-    """What the lab saw of an application after the faults, besides the operations."""
+    """What was seen of an application, besides its checks."""
 
     settled_s: float | None
     """The time since which all instances serve and the writer endpoint is current; None if not
@@ -119,16 +128,6 @@ def commits_of_application(samples: Sequence[Sample]) -> int:
 def refusals(samples: Sequence[Sample]) -> int:
     """The writes that read-only servers refused between the first and the last sample."""
     return samples[-1].refusals - samples[0].refusals if samples else 0
-
-
-def lost_readers(roles: Mapping[str, Sequence[Span]], faults: Sequence[Fault]) -> frozenset[str]:
-    """Return the instances that the faults hit, if all were readers and the writer served
-    throughout.
-    """
-    readers = {name for name, spans in roles.items() if all(x.title != WRITER for x in spans)}
-    hit = frozenset(name for fault in faults for name in fault.hit)
-    is_undisturbed = [len(spans) for name, spans in roles.items() if name not in readers] == [1]
-    return hit if is_undisturbed and hit <= readers else frozenset()
 
 
 def _used_aws(samples: Sequence[Sample]) -> bool:
