@@ -47,6 +47,7 @@ def test_the_proxy_greets_with_the_requested_version(clusters, mysql_aurora):
         connect(f"mysql://{MYSQL_MASTER}:{PASSWORD}@{proxy.host}:3306/app") as session,
     ):
         assert (session.get_server_info(), rows(session, VERSIONS)) == ("8.0.39", OF_3)
+        assert session._auth_plugin_name == "mysql_native_password"
 
 
 @pytest.mark.long
