@@ -1,23 +1,24 @@
 /*
  * Edits the lines of SHOW GRANTS, so that a client can run each of them again.
  *
- * Version 3 gets MySQL 8.0's privileges in place of those that 8.4 added. The REVOKE lines for the
- * schemas `mysql` and `sys` are left out: nobody may run them, and each GRANT implies them.
+ * Version 3 gets MySQL 8.0's privileges in place of those that 8.4 added. A REVOKE line for the
+ * schema `mysql` or `sys` loses the privileges to write: no user may revoke or grant those there.
  */
 #include "plugin.h"
 
 #include <stdio.h>
 #include <string.h>
 
+/* The first words of SCHEMA_CHANGES in boreal/engines/mysql/privileges.py. */
+#define SCHEMA_CHANGES "alter create delete drop event index insert references trigger update"
+
 static size_t store_slot;
 static __thread Method *original; /* the virtual table of the session's protocol */
 static __thread bool is_omitted;  /* the present row */
 
 static bool
-is_implied_revoke(Lexer lexer)
+is_on_system_schema(Lexer lexer)
 {
-	if (!accept_keyword(&lexer, "revoke"))
-		return false;
 	for (Token token; (token = next_token(&lexer)).kind && !is_keyword(token, "on");)
 		continue;
 
@@ -31,30 +32,37 @@ is_implied_revoke(Lexer lexer)
 		   (has_value(schema, "sys") && memcmp(name, "sys", length) == 0);
 }
 
-/* The server separates dynamic privileges by a comma alone. Returns false if none remains. */
+/* Copies a line without the privileges that begin with a word of `omitted`. False if none remains.
+ */
 static bool
-append_in_former_terms(char **output, Lexer after_grant)
+append_without(char **output, Lexer lexer, const char *omitted, const char *separator)
 {
-	const char *separator = " ";
+	const Token verb = next_token(&lexer);
+	bool has_any = false;
 	Token token;
 
-	append(output, "GRANT");
-	while ((token = next_token(&after_grant)).kind && !is_keyword(token, "on"))
+	append_range(output, verb.start, verb.end);
+	do
 	{
-		const bool is_renamed = is_keyword(token, "set_any_definer");
+		const Token first = next_token(&lexer);
+		const char *end = first.end;
+		const bool is_renamed = is_keyword(first, "set_any_definer");
 
-		if (is_symbol(token, ',') || (is_keyword(token, ADDED_PRIVILEGES) && !is_renamed))
+		while ((token = next_token(&lexer)).kind && !is_symbol(token, ',') &&
+			   !is_keyword(token, "on"))
+			end = token.end;
+		if (is_keyword(first, omitted) && !is_renamed)
 			continue;
-		append(output, separator);
+		append(output, has_any ? separator : " ");
 		if (is_renamed)
 			append(output, "SET_USER_ID");
 		else
-			append_range(output, token.start, token.end);
-		separator = ",";
-	}
+			append_range(output, first.start, end);
+		has_any = true;
+	} while (is_symbol(token, ','));
 	append(output, " ");
-	append_range(output, token.start, after_grant.end);
-	return *separator == ',';
+	append_range(output, token.start, lexer.end);
+	return has_any;
 }
 
 static bool
@@ -62,15 +70,22 @@ store_line(void *protocol, const char *line, size_t length, const void *characte
 {
 	Session *session = current_session();
 	StoreString *store = (StoreString *) original[store_slot];
-	Lexer lexer = open_lexer(session, (Text){line, length});
+	const Lexer start = open_lexer(session, (Text){line, length});
+	Lexer rest = start;
+	const bool is_revoke = accept_keyword(&rest, "revoke");
+	const bool needs_edit = is_revoke ? is_on_system_schema(rest)
+									  : is_version_3() && accept_keyword(&rest, "grant") &&
+											find_added_privilege(rest).kind;
 	char *edited, *end;
 
-	is_omitted = is_implied_revoke(lexer);
-	if (!is_version_3() || !accept_keyword(&lexer, "grant") || !find_added_privilege(lexer).kind)
+	is_omitted = false;
+	if (!needs_edit)
 		return store(protocol, line, length, character_set);
+	/* The line only gets shorter, since each kind keeps the server's separator. */
 	if (!(end = edited = statement_malloc(session, length)))
 		return true;
-	is_omitted = !append_in_former_terms(&end, lexer);
+	is_omitted = is_revoke ? !append_without(&end, start, SCHEMA_CHANGES, ", ")
+						   : !append_without(&end, start, ADDED_PRIVILEGES, ",");
 	return store(protocol, edited, end - edited, character_set);
 }
 

@@ -134,8 +134,10 @@ class TestVersion3:
             run(master, *(original := lines("rds_superuser_role")))
             assert lines("copy") == original
             assert "SET_USER_ID" in original[1]
+            run(master, "revoke select, lock tables on mysql.* from copy")
+            assert lines("copy")[-1] == "REVOKE SELECT, LOCK TABLES ON `mysql`.* FROM `copy`@`%`"
             run(master, "revoke insert on SYS.* from copy")
-            assert lines("copy")[-1] == "REVOKE INSERT ON `SYS`.* FROM `copy`@`%`"
+            assert "REVOKE INSERT ON `SYS`.* FROM `copy`@`%`" in lines("copy")
         finally:
             run(master, "drop role copy", "drop database SYS")
 
