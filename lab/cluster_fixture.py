@@ -24,6 +24,7 @@ from boreal.local.processes import LocalProcesses
 from boreal.names import CONTROL, INSTANCE_NAMES
 from boreal.operations import like_aurora
 from boreal.operations.lifecycle import bring_up, take_down
+from boreal.operations.new_cluster import NewCluster
 from boreal.operations.up_options import UpOptions
 from boreal_launcher import AS_MODULE
 from lab import runner
@@ -72,6 +73,15 @@ def temporary(experiment: Experiment, display: Display) -> Iterator[Deployment]:
             config = bring_up(_up_options(experiment, disk.data_dir if disk else directory))
         with _local(MachineDeployment(config, disk, clock), experiment, display) as deployment:
             yield deployment
+
+
+@contextmanager
+def temporary_with(new: NewCluster, readers: int, display: Display) -> Iterator[ClusterConfig]:
+    """A new cluster with the options of `boreal create`. Its fleet is deleted afterwards."""
+    with _temporary_directory(display) as directory:
+        with display.waiting("starting a temporary cluster ..."):
+            config = new.start_fleet(directory, readers)
+        yield config
 
 
 def _up_options(experiment: Experiment, data_dir: Path) -> UpOptions:

@@ -7,6 +7,7 @@ import shlex
 import shutil
 import sys
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack
 from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
@@ -17,10 +18,11 @@ from rich.console import Console
 from boreal.client.durations import parse_seconds
 from boreal.errors import BadUsage, BorealError
 from boreal.local import cluster
-from boreal.names import ENGINE_TITLES
 from boreal.operations import clusters, stored_writes
 from boreal.operations.interrupt import interrupt_on_termination
+from boreal.operations.new_cluster import NewCluster
 from boreal_cli.common import Verbs, not_empty, on_command_line
+from boreal_cli.new_cluster_options import new_cluster_options, refuse_new_cluster_options
 from lab import (
     application_spec,
     artifacts,
@@ -148,17 +150,7 @@ def main() -> None:
     help="Use this cluster, such as `main` or a clone, of the fleet in --data-dir or in the "
     "default data directory.",
 )
-@click.option(
-    "--engine",
-    type=click.Choice(tuple(ENGINE_TITLES)),
-    help="Run this database engine in the temporary cluster.  [default: postgres]",
-)
-@click.option(
-    "--like-aurora/--no-like-aurora",
-    default=None,
-    help="Choose whether the temporary cluster refuses what Aurora refuses, or only logs it.  "
-    "[default: --like-aurora]",
-)
+@new_cluster_options
 @_duration(
     "stale-dns",
     application_spec.DEFAULT_STALE_DNS_S,
@@ -223,8 +215,7 @@ def rehearse(
     within_s: float,
     data_dir: Path | None,
     cluster_name: str | None,
-    engine: str | None,
-    like_aurora: bool | None,
+    new: NewCluster,
     stale_dns_s: float,
     addresses: bool,
     clients: int,
@@ -286,8 +277,8 @@ def rehearse(
     experiments = {
         name: replace(
             SCENARIOS[name].experiment(application, loads, within_s),
-            engine=engine,
-            like_aurora=like_aurora,
+            engine=new.engine,
+            like_aurora=new.like_aurora,
         )
         for name in scenarios or SCENARIOS
     }
@@ -299,7 +290,7 @@ def rehearse(
     set_up_spec = replace(application, run=setup) if setup else None
     outcomes: list[Outcome] = []
     try:
-        outcomes.extend(_run(experiments, options, report_dir, set_up_spec, judge))
+        outcomes.extend(_run(experiments, options, new, report_dir, set_up_spec, judge))
     except BorealError as error:
         outcomes += (_void(name, error) for name in list(experiments)[len(outcomes) :])
         _publish(outcomes, junit, as_json=as_json)
@@ -329,6 +320,8 @@ def _check_cluster(options: DeploymentOptions, experiments: dict[str, Experiment
     """Raise BadUsage if the selected existing cluster is down, or lacks a reader that is needed."""
     if not (directory := options.directory):
         return
+    remedy = "leave it out, or leave out --data-dir and --cluster"
+    refuse_new_cluster_options(remedy, but=("engine", "like_aurora"))  # those are compared
     config = cluster.load(directory)
     clusters.check_running(config)
     needing = [name for name, each in experiments.items() if each.readers]
@@ -342,6 +335,7 @@ def _check_cluster(options: DeploymentOptions, experiments: dict[str, Experiment
 def _run(
     experiments: dict[str, Experiment],
     options: DeploymentOptions,
+    new: NewCluster,
     report_dir: Path,
     setup: ApplicationSpec | None,
     judge: Callable[[str, Result, Path], Outcome],
@@ -353,7 +347,14 @@ def _run(
     progress, context = Display(Console(stderr=True)), click.get_current_context()
     cluster_fixture.undo_leftovers()
     largest = max(experiments.values(), key=lambda each: each.readers)
-    with options.fixture(progress) as fixture, fixture(largest) as deployment:
+    with ExitStack() as stack:
+        deployment: Deployment
+        if directory := options.directory:
+            deployment = stack.enter_context(cluster_fixture.existing(directory, largest, progress))
+        else:
+            temporary = cluster_fixture.temporary_with(new, largest.readers, progress)
+            deployment = LocalDeployment(stack.enter_context(temporary))
+            stack.enter_context(deployment.connected())
         assert isinstance(deployment, LocalDeployment)  # noqa: S101 - for the type checker
         if setup:
             with progress.waiting("running the set-up command ..."):
@@ -405,8 +406,8 @@ def _command_line(context: click.Context, scenario: str) -> str:
             continue
         given = context.params[name]
         for value in given if isinstance(given, tuple) else (given,):
-            words.append(option.opts[0])
-            if value is not True:
+            words.append(option.secondary_opts[0] if value is False else option.opts[0])
+            if not isinstance(value, bool):
                 words.append(f"{value:g}s" if name.endswith("_s") else str(value))
     return shlex.join([*words, "--", *context.params["command"]])
 

@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
-from boreal.client.durations import Duration
 from boreal.client.recovery_target import FORMS, RecoveryTarget, When
 from boreal.engines import POSTGRES
 from boreal.errors import BadUsage
 from boreal.model.capacity import CapacityRange
 from boreal.model.like_aurora import as_settings
-from boreal.names import ENGINE_TITLES
-from boreal_cli.backup_options import ArchiveUrl, RetentionDays, master_key_option, retention_option
+from boreal_cli.backup_options import ArchiveUrl, RetentionDays, master_key_option
 from boreal_cli.capacity_options import capacity_option
 from boreal_cli.common import (
     agree_to_slot_loss,
@@ -24,37 +23,21 @@ from boreal_cli.common import (
     place_if_any,
     place_of,
     remote_place,
-    was_named,
 )
 from boreal_cli.local_verbs import LOCAL_VERBS
+from boreal_cli.new_cluster_options import (
+    new_cluster_options,
+    pause_option,
+    pause_with,
+    port_option,
+)
 from boreal_cli.regions.options import region_name
-from boreal_cli.verbs.fleet import like_aurora_option, locale_option, version_option
 
-_PAUSE_S = 300
+if TYPE_CHECKING:
+    from boreal.operations.new_cluster import NewCluster
+
 _WHEN = f"Give a time such as {FORMS}. A time without a time zone is local."
 
-port_option = click.option(
-    "--port",
-    type=click.IntRange(1, 65534),
-    help="Use this port for the new cluster's writer endpoint.",
-)
-pause_option = click.option(
-    "--pause-after",
-    type=Duration(bare_seconds=True),
-    default=_PAUSE_S,
-    show_default=True,
-    metavar="TIME",
-    help="Stop the cluster's instances after it has had no connections for this long; the "
-    "next connection starts them again. Give a duration such as 10min, a number of "
-    "seconds, or 0 or `never` to keep them running. The default does not apply if "
-    "--capacity has a minimum above 0. With the Docker runtime, it applies only if that "
-    "minimum is 0.",
-)
-encrypt_option = click.option(
-    "--encrypt",
-    is_flag=True,
-    help="Encrypt the cluster's volume at rest. Its clones are encrypted too.",
-)
 _FROM = click.option(
     "--from",
     "source",
@@ -69,16 +52,6 @@ _AT = click.option(
     type=When(),
     help=f"Use the source's state at this point. {_WHEN}  [default: now]",
 )
-
-
-def pause_with(capacity: CapacityRange | None, pause_after_s: int) -> int | None:
-    """The idle seconds after which a cluster pauses; 0 for never, None for the runtime's default.
-
-    As on Aurora, a cluster with a minimum capacity above 0 pauses only if --pause-after is given.
-    """
-    if was_named(click.get_current_context(), "pause_after"):
-        return pause_after_s
-    return 0 if capacity and capacity.min_acu else None
 
 
 @click.command()
@@ -139,43 +112,8 @@ def history(data_dir: Path, as_json: bool) -> None:
 @click.command()
 @data_dir_option
 @click.argument("name")
-@port_option
-@capacity_option()
-@pause_option
-@encrypt_option
-@retention_option
-@click.option(
-    "--engine",
-    type=click.Choice(list(ENGINE_TITLES)),
-    help="Run this database engine. PostgreSQL and MySQL clusters can share one fleet.  "
-    f"[default: {POSTGRES}]",
-    default=POSTGRES,
-)
-@version_option
-@locale_option
-@like_aurora_option
-@click.option(
-    "--setting",
-    "settings",
-    multiple=True,
-    metavar="NAME=VALUE",
-    help="Create the cluster with this server setting. You can repeat this option. MySQL's "
-    "lower_case_table_names cannot be changed later.",
-)
-def create(
-    data_dir: Path,
-    name: str,
-    port: int | None,
-    capacity: CapacityRange | None,
-    pause_after: int,
-    encrypt: bool,
-    retention: int | None,
-    engine: str,
-    engine_version: str | None,
-    locale: str | None,
-    like_aurora: bool | None,
-    settings: tuple[str, ...],
-) -> None:
+@new_cluster_options
+def create(data_dir: Path, name: str, new: NewCluster) -> None:
     """Create another cluster in the fleet, with an empty database.
 
     NAME is the name of the new cluster; pass it as --cluster NAME to other commands. The command
@@ -187,7 +125,6 @@ def create(
       boreal create orders --engine mysql --capacity 0.5:8
     """
     from boreal.client.capacity import set_range
-    from boreal.engines import lookup
     from boreal.engines.versions import ask_for_build, chosen_aurora_version, chosen_major
     from boreal.model.identifiers import ask_for_aurora_version
     from boreal.operations.clusters import create as run
@@ -196,14 +133,15 @@ def create(
     from boreal_cli.summary import Terminal
 
     spec, place = new_spec(name, "", None), place_of(data_dir)
-    spec.encrypted, spec.engine = encrypt, engine
-    spec.major, spec.locale = chosen_major(engine, engine_version), locale or ""
-    ask_for_build(spec, engine_version)
-    ask_for_aurora_version(spec, chosen_aurora_version(engine, engine_version))
-    spec.backup_retention_days = default_retention(place, retention)
-    set_range(spec, capacity)
-    chosen = as_settings(asked=like_aurora) | lookup(engine).settings.parse(settings)
-    click.echo(run(place, spec, port, pause_with(capacity, pause_after), Terminal(), chosen))
+    engine, version = new.engine or POSTGRES, new.engine_version
+    spec.encrypted, spec.engine = new.encrypt, engine
+    spec.major, spec.locale = chosen_major(engine, version), new.locale or ""
+    ask_for_build(spec, version)
+    ask_for_aurora_version(spec, chosen_aurora_version(engine, version))
+    spec.backup_retention_days = default_retention(place, new.retention_days)
+    set_range(spec, new.capacity)
+    chosen = {**as_settings(asked=new.like_aurora), **new.settings}
+    click.echo(run(place, spec, new.port, new.pause_after_s, Terminal(), chosen))
 
 
 @click.command()

@@ -14,7 +14,7 @@ from boreal.system import user_text
 from boreal_cli.backup_options import retention_option
 from boreal_cli.capacity_options import capacity_option
 from boreal_cli.common import data_dir_option, not_empty, on_command_line, place_of
-from boreal_cli.verbs.clusters import encrypt_option, pause_option, pause_with, port_option
+from boreal_cli.new_cluster_options import encrypt_option, pause_option, pause_with, port_option
 from boreal_cli.verbs.fleet import like_aurora_option, version_option
 from boreal_cli.version_options import untested_option
 

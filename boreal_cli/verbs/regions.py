@@ -20,8 +20,8 @@ from boreal_cli.common import (
     not_empty,
     place_of,
 )
+from boreal_cli.new_cluster_options import port_option
 from boreal_cli.regions.options import region_name, round_trip_option
-from boreal_cli.verbs.clusters import port_option
 
 _NAME = click.argument("name", required=False, callback=not_empty)
 _TO = click.option(

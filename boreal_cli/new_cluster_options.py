@@ -1,0 +1,112 @@
+"""The options of `boreal create`, which `rehearse` and `exec --throwaway` take too."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import wraps
+from typing import Any
+
+import click
+
+from boreal.client.durations import Duration
+from boreal.engines import POSTGRES, lookup
+from boreal.errors import BadUsage
+from boreal.model.capacity import CapacityRange
+from boreal.names import ENGINE_TITLES
+from boreal_cli.backup_options import retention_option
+from boreal_cli.capacity_options import capacity_option
+from boreal_cli.common import on_command_line, was_named
+from boreal_cli.verbs.fleet import like_aurora_option, locale_option, version_option
+
+_PAUSE_S = 300
+
+port_option = click.option(
+    "--port",
+    type=click.IntRange(1, 65534),
+    help="Use this port for the new cluster's writer endpoint.",
+)
+pause_option = click.option(
+    "--pause-after",
+    type=Duration(bare_seconds=True),
+    default=_PAUSE_S,
+    show_default=True,
+    metavar="TIME",
+    help="Stop the cluster's instances after it has had no connections for this long; the "
+    "next connection starts them again. Give a duration such as 10min, a number of "
+    "seconds, or 0 or `never` to keep them running. The default does not apply if "
+    "--capacity has a minimum above 0. With the Docker runtime, it applies only if that "
+    "minimum is 0.",
+)
+encrypt_option = click.option(
+    "--encrypt",
+    is_flag=True,
+    help="Encrypt the cluster's volume at rest. Its clones are encrypted too.",
+)
+_OPTIONS = {
+    "port": port_option,
+    "capacity": capacity_option(),
+    "pause_after": pause_option,
+    "encrypt": encrypt_option,
+    "retention": retention_option,
+    "engine": click.option(
+        "--engine",
+        type=click.Choice(list(ENGINE_TITLES)),
+        help="Run this database engine. PostgreSQL and MySQL clusters can share one fleet.  "
+        f"[default: {POSTGRES}]",
+    ),
+    "engine_version": version_option,
+    "locale": locale_option,
+    "like_aurora": like_aurora_option,
+    "settings": click.option(
+        "--setting",
+        "settings",
+        multiple=True,
+        metavar="NAME=VALUE",
+        help="Create the cluster with this server setting. You can repeat this option. MySQL's "
+        "lower_case_table_names cannot be changed later.",
+    ),
+}
+"""The options' decorators, by the names of their parameters."""
+
+
+def pause_with(capacity: CapacityRange | None, pause_after_s: int) -> int | None:
+    """The idle seconds after which a cluster pauses; 0 for never, None for the runtime's default.
+
+    As on Aurora, a cluster with a minimum capacity above 0 pauses only if --pause-after is given.
+    """
+    if was_named(click.get_current_context(), "pause_after"):
+        return pause_after_s
+    return 0 if capacity and capacity.min_acu else None
+
+
+def new_cluster_options(verb: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options for a new cluster to a verb, which gets them as `new`, a `NewCluster`."""
+
+    @wraps(verb)
+    def run(*arguments: Any, **options: Any) -> Any:
+        from boreal.operations.new_cluster import NewCluster  # loads gRPC
+
+        given = {name: options.pop(name) for name in _OPTIONS}
+        engine, settings = given["engine"] or POSTGRES, given.pop("settings")
+        new = NewCluster(
+            pause_after_s=pause_with(given["capacity"], given.pop("pause_after")),
+            retention_days=given.pop("retention"),
+            settings=lookup(engine).settings.parse(settings) if settings else {},
+            **given,
+        )
+        return verb(*arguments, new=new, **options)
+
+    for option in reversed(_OPTIONS.values()):
+        option(run)
+    return run
+
+
+def refuse_new_cluster_options(remedy: str, *, but: tuple[str, ...] = ()) -> None:
+    """Raise BadUsage if the command line has an option for a new cluster, other than the parameters
+    named in `but`.
+    """
+    context = click.get_current_context()
+    for option in context.command.params:
+        name = option.name or ""
+        if name in _OPTIONS and name not in but and on_command_line(context, name):
+            raise BadUsage(f"{option.opts[0]} is for a new cluster; {remedy}")
