@@ -47,7 +47,9 @@ def shown(server, *names):
 
 
 def test_the_defaults_are_the_servers(server):
-    exempt = _SIZED_BY_THE_SERVER | _SPELLED_DIFFERENTLY
+    exempt = (
+        _SIZED_BY_THE_SERVER | _SPELLED_DIFFERENTLY | {"performance_schema"}
+    )  # on for the agent
     others = OF_THE_AGENT | OF_THE_PLUGIN
     auroras = defaults_of("") | {"sql_mode": ""}  # RDS writes the empty list as 0
     variables = {
