@@ -19,7 +19,7 @@ from boreal.engines.postgres.database_settings import STORED_SEARCH_PATH
 _DEFINED: Final = re.compile(
     r'(?:function|aggregate|procedure|type|domain)\s+(?:[\w@"]+\.)?"?(\w+)', re.ASCII
 )
-_WRITE: Final = "SELECT, INSERT, UPDATE, DELETE"
+_WRITE: Final = "SELECT, INSERT, UPDATE, DELETE, TRUNCATE"
 _HIDDEN: Final = "boreal.hidden_names"
 """The setting that holds, as JSON, the real names of the users' objects that are renamed while an
 extension's script runs.
@@ -177,7 +177,8 @@ PG_CRON: Final = (
     + _fixed_search_path("probin = '$libdir/pg_cron'")
     + f"""
 GRANT USAGE ON SCHEMA cron TO rds_superuser WITH GRANT OPTION;
-GRANT {_WRITE} ON ALL TABLES IN SCHEMA cron TO rds_superuser;
+GRANT {_WRITE} ON ALL TABLES IN SCHEMA cron TO rds_superuser WITH GRANT OPTION;
+GRANT ALL ON ALL SEQUENCES IN SCHEMA cron TO rds_superuser WITH GRANT OPTION;
 GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA cron TO rds_superuser WITH GRANT OPTION;
 ALTER TABLE cron.job DROP CONSTRAINT IF EXISTS not_as_boreal,
   ADD CONSTRAINT not_as_boreal CHECK (NOT pg_catalog.starts_with(username, 'boreal_'));

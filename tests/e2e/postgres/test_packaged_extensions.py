@@ -89,10 +89,14 @@ def add_instance(rds, name):
     )
 
 
-def repack(cluster, *options):
+def client_command(cluster, name, *options):
     place = (f"--data-dir={cluster.directory}", "--")
     boreal = Path(sys.executable).with_name("boreal")
-    return [boreal, "pg_repack", *place, "--no-superuser-check", *options, login(cluster)]
+    return [boreal, name, *place, *options, login(cluster)]
+
+
+def repack(cluster, *options):
+    return client_command(cluster, "pg_repack", "--no-superuser-check", *options)
 
 
 def login(cluster, user="postgres"):
@@ -220,6 +224,45 @@ def test_blue_green_is_refused_while_jobs_would_run_on_both_sides(fleet, app):
     assert "pg_cron" in said
 
 
+def test_the_master_user_dumps_and_restores_the_jobs(app):
+    dump = subprocess.run(
+        client_command(app, "pg_dump"), stdout=subprocess.PIPE, text=True, check=True, timeout=120
+    ).stdout
+    rows = dump.partition("COPY cron.job (")[2].partition("\n")[2].partition("\\.")[0]
+    with app.connect(login(app)) as session, session.transaction(force_rollback=True):
+        session.execute("truncate cron.job; set local row_security = off")
+        with session.cursor().copy("copy cron.job from stdin") as copy:
+            copy.write(rows)
+        session.execute("reset row_security")
+        jobs = session.execute("select command, username, current_user::text from cron.job")
+        assert jobs.fetchall() == [(JOB, "clerk", "postgres")]
+        with (
+            pytest.raises(psycopg.errors.CheckViolation, match="not_as_boreal"),
+            session.cursor().copy("copy cron.job (schedule, command) from stdin") as copy,
+        ):
+            copy.write_row(("1 second", "select"))
+
+
+def test_only_the_master_user_shows_others_all_jobs(app):
+    policy = "create policy watch on cron.job for select to watcher using (true)"
+    app.query(
+        "create role watcher login password 'a-password'; grant usage on schema cron to watcher",
+        login(app),
+    )
+    with app.connect(login(app, "watcher")) as session:
+
+        def visible_jobs():
+            with session.cursor().copy("copy cron.job to stdout") as copy:
+                return len(list(copy.rows()))
+
+        with pytest.raises(psycopg.errors.InsufficientPrivilege):
+            session.execute(policy)
+        app.query(policy, login(app))
+        assert visible_jobs() == 1
+        app.query("drop policy watch on cron.job", login(app))
+        assert visible_jobs() == 0
+
+
 @pytest.mark.parametrize(
     "statement",
     [
@@ -227,12 +270,17 @@ def test_blue_green_is_refused_while_jobs_would_run_on_both_sides(fleet, app):
         "select cron.schedule_in_database('x', '1 second', 'select', 'postgres', 'boreal_admin')",
         "create trigger t after insert on cron.job execute function unique_key_recheck()",
         "alter table cron.job drop constraint not_as_boreal",
+        "create policy p on cron.job using (pg_read_file('PG_VERSION') > '')",
+        "create policy p on cron.job with check (pg_read_file('PG_VERSION') > '')",
+        "copy cron.job from stdin where pg_read_file('PG_VERSION') > ''",
+        "copy cron.job to program 'true'",
+        "copy cron.job from 'PG_VERSION'",
         "alter table hint_plan.hints add check (true)",
         "create or replace view hypopg_list_indexes as select 1",
     ],
 )
 def test_no_statement_leads_to_the_superuser(app, statement):
-    with pytest.raises(psycopg.Error, match=r"not_as_boreal|must be|permission denied"):
+    with pytest.raises(psycopg.Error, match=r"not_as_boreal|must be|permission denied|row-level"):
         app.query(statement, login(app))
 
 

@@ -17,6 +17,7 @@
  *	membership.c		the REPLICATION attribute follows membership of rds_replication
  *	bypass_rls.c		members of rds_superuser can give the BYPASSRLS attribute
  *	other_extensions.c	remedies for a missing extension; guards for pg_cron and pg_hint_plan
+ *	cron_tables.c		rds_superuser's COPY and policies on pg_cron's tables
  *	repack.c			pg_repack swaps only the files of relations with the same layout
  *	collation_versions.c	indexes are not used under another version of their collation
  *	unlogged.c			unlogged tables are WAL-logged, and keep their rows
@@ -133,6 +134,7 @@ _PG_init(void)
 	init_catalog_locks();
 	init_other_extensions();
 	init_delegated_extensions();
+	init_cron_tables();
 	init_repack();
 	init_collation_versions();
 	init_commands();

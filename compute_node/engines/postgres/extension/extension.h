@@ -115,6 +115,7 @@ extern void init_all_data(void);
 extern void init_catalog_locks(void);
 extern void init_collation_versions(void);
 extern void init_other_extensions(void);
+extern void init_cron_tables(void);
 extern void init_repack(void);
 extern void init_unlogged(void);
 extern void init_unlogged_catalog(void);
