@@ -243,6 +243,13 @@ def test_the_master_user_dumps_and_restores_the_jobs(app):
             copy.write_row(("1 second", "select"))
 
 
+def test_a_transaction_that_failed_as_another_role_rolls_back(app):
+    with app.connect(login(app)) as session:
+        with pytest.raises(psycopg.errors.DivisionByZero), session.transaction():
+            session.execute("set local role pg_monitor; select 1 / 0")
+        assert session.execute("select current_user::text").fetchone() == ("postgres",)
+
+
 def test_only_the_master_user_shows_others_all_jobs(app):
     policy = "create policy watch on cron.job for select to watcher using (true)"
     app.query(

@@ -109,7 +109,8 @@ suspend_hints(void)
 {
 	int level;
 
-	if (!superuser())
+	/* The catalog cannot be read for the ROLLBACK of a failed transaction. */
+	if (!IsTransactionState() || !superuser())
 		return 0;
 	level = NewGUCNestLevel();
 	set_config_option(ENABLE_HINTS, "off", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0,
