@@ -44,7 +44,7 @@ from boreal.local.proxies import LoopbackProxies
 from boreal.local.proxy_processes import DetachedProxies
 from boreal.model.proxy_addresses import PublishedPorts
 from boreal.model.regions import DEFAULT_REGION
-from boreal.names import ENVIRONMENT_PREFIX
+from boreal.names import ENVIRONMENT_PREFIX, FIRST
 from boreal.observability import logs
 from boreal.observability.metrics import served
 from boreal.rpc.generated.catalog_pb2 import Placement
@@ -52,6 +52,7 @@ from boreal.rpc.identity import AUTHORITY_FILE, Identity
 from boreal.rpc.options import identity_options, take_identity
 from boreal.security.access_keys import AccessKeys
 from boreal.system import user_text
+from boreal.system.credential_faults import CredentialFaults
 from boreal.system.port_range import parse_port_range
 
 _MIGRATION_ATTEMPTS = 240
@@ -192,6 +193,9 @@ def _local(data_dir: Path) -> tuple[RemoteCluster, Deployment]:
         start_warehouse=partial(local_warehouse.ensure, data_dir),
         proxy_network=LoopbackProxies(fleet),
         proxy_runtime=DetachedProxies(fleet.directory),
+        credential_faults=lambda name: CredentialFaults.of_cluster(
+            cluster.directory_of(fleet.directory, "" if name == FIRST else name)
+        ),
     )
 
 

@@ -193,6 +193,12 @@ def _checked(_context: click.Context, _option: click.Parameter, value: Sequence[
 )
 @click.option("--setting", multiple=True, metavar="NAME=VALUE", help="Further server settings.")
 @click.option(
+    "--credential-faults",
+    metavar="DIR",
+    type=click.Path(path_type=Path, file_okay=False, resolve_path=True),
+    help="The directory through which a rehearsal observes IAM logins, and expires their tokens.",
+)
+@click.option(
     "--access-keys",
     metavar="FILE",
     type=click.Path(path_type=Path, dir_okay=False),

@@ -70,6 +70,8 @@ class ComputeConfig:
 
     access_keys: Path | None = None
     """A JSON file of access keys and secrets for IAM tokens; None: no IAM logins."""
+    credential_faults: Path | None = None
+    """The directory of the cluster's `CredentialFaults`; None in containers."""
     encrypt: bool = False
     """Whether a volume that this instance creates must be encrypted at rest."""
     encrypted_storage: bool = False

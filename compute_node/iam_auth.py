@@ -20,6 +20,7 @@ from boreal.errors import BorealError, InvalidToken
 from boreal.observability import logs
 from boreal.security.access_keys import AccessKeys
 from boreal.system.accounts import Account
+from boreal.system.credential_faults import CredentialFaults
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig
 from compute_node.sockets import listen_for
@@ -71,6 +72,8 @@ def checker(
                 raise InvalidToken(iam_token.DISABLED)
         else:
             raise InvalidToken("this instance was started without --access-keys")
+        if config.credential_faults:
+            CredentialFaults(config.credential_faults).admit_token(token)
 
     return check
 

@@ -1,7 +1,8 @@
 """The entry point of `python -m db_proxy [SOCKET]`, which runs one RDS Proxy.
 
 It listens for the AWS API at that Unix socket, and runs until SIGTERM. Without the argument its
-standard input is a socket to the AWS API, and it ends when that closes.
+standard input is a socket to the AWS API, and it ends when that closes. SIGUSR1 disconnects the
+clients.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from boreal.rpc import delimited
 from boreal.rpc.generated.proxy_pb2 import FromProxy, TokenAnswer, TokenQuestion, ToProxy
 from boreal.system.files import allow_open_files
 from boreal.system.socket_paths import bind
+from db_proxy.errors import CONNECTION_LOST, Rejection
 from db_proxy.proxy import Proxy
 
 _REPORT_S: Final = 1.0
@@ -65,6 +67,11 @@ class _ApiLink:
                         self._send(FromProxy(question=question))
                 await self._handle(message)
         self._writer = None
+
+    def end_sessions(self) -> None:
+        """Disconnect the proxy's clients, so that they have to log in again."""
+        if self._proxy:
+            self._proxy.end_sessions(Rejection(CONNECTION_LOST, "A rehearsal ends the session."))
 
     async def _handle(self, message: ToProxy) -> None:
         if message.HasField("config"):
@@ -125,6 +132,7 @@ async def _run(path: Path | None) -> None:
         work = link.listen(path) if path else link.serve(socket.socket(fileno=0))
         serving = tasks.spawn(work, "link")
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, serving.cancel)
+        asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, link.end_sessions)
         await asyncio.wait([serving])
         await tasks.end()
 

@@ -307,10 +307,14 @@ class Proxy:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        for session in list(self._shared.sessions.values()):
-            session.fail(Rejection(NO_CONNECTION, "The proxy is shutting down."))
+        self.end_sessions(Rejection(NO_CONNECTION, "The proxy is shutting down."))
         for pool in self._pools.values():
             await pool.close()
+
+    def end_sessions(self, why: Rejection) -> None:
+        """Disconnect all clients that are logged in."""
+        for session in list(self._shared.sessions.values()):
+            session.fail(why)
 
     def report(self) -> ProxyReport:
         """Build the report for the AWS API: the present state, and the events since the last

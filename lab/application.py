@@ -24,6 +24,7 @@ from boreal.local.ports import free_ports
 from boreal.names import HOST
 from boreal.operations.stored_writes import compare
 from boreal.recovery.evidence import Symptoms
+from boreal.system.credential_faults import CredentialEvent, CredentialFaults
 from boreal_launcher import AS_MODULE
 from lab import stored_ids
 from lab.application_spec import ApplicationSpec
@@ -60,10 +61,23 @@ class Application:
     """Whether the application seems to use AWS's driver for Python. `await_ready` sets this."""
 
     def __init__(
-        self, group: ProcessGroup, output: IO[bytes], metrics_port: int, redactor: Redactor
+        self,
+        group: ProcessGroup,
+        output: IO[bytes],
+        metrics_port: int,
+        redactor: Redactor,
+        data_dir: Path,
     ) -> None:
         self._group, self._output, self._metrics_port = group, output, metrics_port
         self._redactor = redactor
+        self._credentials, self._started_at = CredentialFaults.of_cluster(data_dir), time.time()
+        self._credentials.start_recording()
+
+    def credential_events(self) -> dict[CredentialEvent, float]:
+        """The last Unix time of each credential event of the cluster since the application's
+        start.
+        """
+        return self._credentials.events(self._started_at)
 
     @property
     def exit(self) -> str:
@@ -221,7 +235,7 @@ def started(
     command = _through_exec(spec, data_dir, f"--metrics-port={metrics_port}")
     with tempfile.TemporaryFile() as output, ProcessGroup(command, output) as group:
         try:
-            application = Application(group, output, metrics_port, redactor)
+            application = Application(group, output, metrics_port, redactor, data_dir)
             application.await_ready(checks, spec, show)
             yield application
         finally:

@@ -26,6 +26,7 @@ from lab.checkers import Expectation, errors_end, recovery_point, scaling
 from lab.checkers.expectation import EVERY_KIND
 from lab.document import Value, read, suggestion
 from lab.faults_spec import (
+    CREDENTIAL_FAULTS,
     FLEET_CHANGES,
     MAX_DURATION_S,
     MEMBERSHIP_CHANGES,
@@ -285,7 +286,9 @@ def _check_regions(experiment: Experiment, regions: Value) -> None:
 def _check_faults(experiment: Experiment, faults: Value) -> None:
     """Raise BadUsage if the faults conflict with each other or with the rest of the file."""
     kinds = experiment.fault_kinds
-    for kind in sorted(kinds & {FaultKind.CLONE, FaultKind.REBOOT, *FLEET_CHANGES}):
+    for kind in sorted(
+        kinds & {FaultKind.CLONE, FaultKind.REBOOT, *FLEET_CHANGES, *CREDENTIAL_FAULTS}
+    ):
         if experiment.regions:
             faults.refuse(f"`{kind}` cannot be combined with `regions`; leave one out")
         if experiment.needs_proxy:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from boreal.names import CONTROL, ENDPOINTS, INSTANCE_NAMES, REPLICATOR, ZONES, is_storage_node
+from boreal.system.credential_faults import DEFAULT_GAP_S, MAX_GAP_S
 from lab.document import Value
 from lab.regions_spec import PRIMARY, SECONDARY, RegionsSpec
 
@@ -59,6 +60,8 @@ class FaultKind(StrEnum):
     LOSSY_NETWORK = "lossy-network"
     FAILOVER = "failover"
     REBOOT = "reboot"
+    ROTATE = "rotate"
+    EXPIRE = "expire"
     CLONE = "clone"
     ADD_NODE = "add-node"
     DRAIN = "drain"
@@ -85,6 +88,8 @@ DISK_FAULTS = {
     FaultKind.WRONG_CLOCK: "clock",
 }
 """Faults for which a storage node preloads a library, with disks.py's names for them."""
+CREDENTIAL_FAULTS = {FaultKind.ROTATE: "secret", FaultKind.EXPIRE: "tokens"}
+"""Faults after which clients need new credentials, each with its only target."""
 _STORAGE_FAULTS = {*DISK_FAULTS, FaultKind.FLIPPED_BITS}
 """The faults that can hit a storage node, but no other single process."""
 _FLEET_FAULTS = frozenset({FaultKind.POWER_CUT, FaultKind.FULL_DISK, FaultKind.WRONG_CLOCK})
@@ -241,6 +246,8 @@ def _action(value: Value, fields: Mapping[str, Value], scope: Scope) -> Action:
     kind, named = FaultKind(words[0]), fields[words[0]]
     if kind in _NOT_UNDONE and "for" in fields:
         fields["for"].refuse(f"a {kind} is not undone; leave out `for`")
+    if kind in CREDENTIAL_FAULTS:
+        return _on_credentials(kind, named, fields)
     default_s = 0.0 if kind in _WITHOUT_PAUSE else _DEFAULT_FAULT_S
     for_s = fields["for"].duration_s(0, MAX_DURATION_S) if "for" in fields else default_s
     action = replace(_with_parameters(kind, fields), for_s=for_s)
@@ -260,6 +267,20 @@ def _action(value: Value, fields: Mapping[str, Value], scope: Scope) -> Action:
             action, named, fields, required_regions(scope.regions, named, "this fault")
         )
     return _on_processes(action, named, fields, scope)
+
+
+def _on_credentials(kind: FaultKind, named: Value, fields: Mapping[str, Value]) -> Action:
+    """Parse `rotate`, whose `for` is how long the secret has the former password, or `expire`."""
+    is_rotation = kind is FaultKind.ROTATE
+    for word in ("in", "while", *(() if is_rotation else ("for",))):
+        if word in fields:
+            fields[word].refuse(f"`{word}` does not go with {kind}; leave it out")
+    default_s = DEFAULT_GAP_S if is_rotation else 0.0
+    return replace(
+        _with_parameters(kind, fields),
+        targets=(named.word((CREDENTIAL_FAULTS[kind],), f"target of `{kind}`"),),
+        for_s=fields["for"].duration_s(0, MAX_GAP_S) if "for" in fields else default_s,
+    )
 
 
 def _with_parameters(kind: FaultKind, fields: Mapping[str, Value]) -> Action:

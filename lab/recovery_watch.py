@@ -96,6 +96,7 @@ def watch(
                 counts_writes=any(command.stored_ids for command in loads.commands),
                 late_output=application.output(timely_bytes) if now_s >= end_s else "",
                 uses_python_wrapper=application.uses_python_wrapper,
+                credential_events=application.credential_events(),
                 exit=application.exit,
             )
             if not has_settled and seen.settled_s is not None and seen.settled_s <= now_s:

@@ -140,7 +140,11 @@ def _run(
     began_at, began = datetime.now().astimezone(), time.monotonic()
     over = threading.Event()
     injector = Injector(deployment, clock, over, lambda text: display.log(text, clock()))
-    with sampled(_InstanceSampler(deployment, display, clock), clock) as changes, loads:
+    with (
+        sampled(_InstanceSampler(deployment, display, clock), clock) as changes,
+        injector.until_judged,
+        loads,
+    ):
         faults = run_faults(experiment, seed, injector, over, loads, display, clock)
         seen = recovery_watch.watch(
             experiment, application, deployment, faults, role_spans, loads, display, clock

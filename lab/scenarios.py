@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
+from boreal.system.credential_faults import CredentialEvent
 from lab import builtin_experiments
 from lab.application import Application
 from lab.application_spec import ApplicationSpec
@@ -59,6 +60,11 @@ class Scenario:
         )
 
 
+def _needs(event: CredentialEvent, otherwise: str) -> Callable[[Application, LocalDeployment], str]:
+    """Make the obstacle of a scenario that applies only if the application has caused `event`."""
+    return lambda application, _: "" if event in application.credential_events() else otherwise
+
+
 SCENARIOS: Final = {
     each.name: each
     for each in (
@@ -75,6 +81,22 @@ SCENARIOS: Final = {
         ),
         Scenario(name="reboot", what="the writer restarts, and remains the writer"),
         Scenario(name="lost-reader", what="a reader is killed"),
+        Scenario(
+            name="rotation",
+            what="the managed master password is rotated, and sessions end",
+            obstacle=_needs(
+                CredentialEvent.SECRET_READ,
+                "the application has not read a master user's secret that RDS manages",
+            ),
+        ),
+        Scenario(
+            name="expired-token",
+            what="earlier IAM tokens expire, and sessions end",
+            obstacle=_needs(
+                CredentialEvent.TOKEN_ACCEPTED,
+                "the application has not logged in with an IAM token",
+            ),
+        ),
     )
 }
 

@@ -30,6 +30,9 @@ def check(context: RdsContext, proxy: DbProxy, user: str, token: str) -> None:
     }
     if principal := logins.signer_of(context, token, user, addresses):
         logins.authorize(context, principal, proxy.name, user)
+    cluster = group_of(context.records, proxy).cluster(context.watched) if context.watched else None
+    if cluster and (faults := context.deployment.credential_faults(cluster.spec.name)):
+        faults.admit_token(token)
 
 
 def issue(context: RdsContext, proxy: DbProxy, user: str) -> str:

@@ -45,6 +45,7 @@ from boreal.rpc.generated.catalog_pb2 import (
 )
 from boreal.rpc.generated.replicator_pb2 import Backup, BackupListing
 from boreal.security.salted_password import salted
+from boreal.system.credential_faults import CredentialFaults
 
 Parameters = Mapping[str, Any]
 Result = dict[str, Any]
@@ -99,6 +100,10 @@ class Deployment:
     proxy_network: ProxyNetwork = field(default_factory=PublishedPorts)
     proxy_runtime: ProxyRuntime | None = None
     """What starts the proxies' processes; None to run them as children of this process."""
+    credential_faults: Callable[[str], CredentialFaults | None] = lambda _: None
+    """A function that returns the `CredentialFaults` of a local cluster, by its name in the
+    catalog.
+    """
 
 
 @dataclass(slots=True, kw_only=True)

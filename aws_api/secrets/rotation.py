@@ -26,8 +26,10 @@ from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError
 from boreal.names import FIRST
 from boreal.observability import logs
+from boreal.system.credential_faults import CredentialEvent
 
 _FAILURES = (BorealError, OSError)
+_DELAY_POLL_S = 0.05
 
 _log = logs.Log()
 
@@ -117,11 +119,17 @@ class Rotation:
                 await master_user.apply(context, owner, password)
         else:
             context.change_private(owner.key, password=password)
+        if faults := context.deployment.credential_faults(owner.spec.name):
+            faults.record(CredentialEvent.PASSWORD_SET)
+            while faults.delays_rotation():
+                await asyncio.sleep(_DELAY_POLL_S)
         secret = store.find(self._records, secret.name)  # it may have been changed meanwhile
         secret = store.with_stage(secret, CURRENT, store.current(secret, CURRENT), version)
         secret = store.with_stage(secret, PENDING, version, None)
         now = self._context.clock()
         self._records.put(replace(secret, changed_at=now, rotated_at=now))
+        if faults:
+            faults.record(CredentialEvent.SECRET_ROTATED)
         return version
 
     def _with_pending(

@@ -22,6 +22,7 @@ from aws_api.secrets.rotation import Rotation
 from aws_api.secrets.store import CURRENT
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError
+from boreal.system.credential_faults import CredentialEvent
 
 _ROTATION_CHECK_S: Final = 10
 _RECOVERY_DAYS: Final = 30
@@ -112,6 +113,8 @@ class SecretsManager:
         owner = master_user.owner_of(context, context.watched, self._undeleted(parameters))
         if owner and not master_user.is_pending(context, owner):
             await master_user.reconcile(context, owner)  # it may have been backtracked just now
+        if owner and (faults := context.deployment.credential_faults(owner.spec.name)):
+            faults.record(CredentialEvent.SECRET_READ)
         return _value(self._undeleted(parameters), parameters)
 
     async def _get_values(self, parameters: Parameters) -> dict[str, Any]:

@@ -16,6 +16,7 @@ from boreal.local.process_record import look
 from boreal.model import aurora_versions
 from boreal.model.regions import DEFAULT_REGION
 from boreal.names import CONTROL, ENDPOINTS, HOST, REPLICATOR, WAREHOUSE, is_proxy, is_storage_node
+from boreal.system.credential_faults import CredentialFaults
 from boreal_launcher import AS_MODULE
 
 _PROGRAMS = frozenset(
@@ -281,6 +282,7 @@ def _compute_options(config: ClusterConfig, entry: InstanceEntry) -> tuple[str, 
         *(("--encrypted-storage",) if config.fleet.encrypted else ()),
         *((f"--loopback-network={config.network}",) if config.network else ()),
         f"--access-keys={keys_file(config.fleet.directory)}",
+        f"--credential-faults={CredentialFaults.of_cluster(config.data_dir).directory}",
         *(f"--known-as={address}" for address in _addresses(config, entry)),
     )
 

@@ -205,6 +205,10 @@ class LocalProcesses:
         process_tree.kill_all(tree)
         return tree[0].pid
 
+    def send(self, name: str, number: signal.Signals) -> None:
+        """Send a signal to the process `name` alone. Raises BadUsage if it does not run."""
+        process_tree.send(self._living(name), number)
+
     def pause(self, name: str) -> int:
         """SIGSTOP the process `name` and its children; return the number of processes."""
         return len(process_tree.freeze(self._living(name)))

@@ -10,6 +10,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 
+from boreal.system.credential_faults import CredentialEvent
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Check:
@@ -74,6 +76,8 @@ class Observation:
     """What the application printed after the deadline for its recovery."""
     uses_python_wrapper: bool = False
     """Whether the application connects through AWS's driver for Python."""
+    credential_events: Mapping[CredentialEvent, float] = field(default_factory=dict)
+    """The last Unix time of each credential event of the cluster since the application's start."""
     exit: str = ""
     """A description of how the application has exited; empty if it still runs."""
 

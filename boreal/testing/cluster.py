@@ -19,10 +19,11 @@ from boreal.local.ports import free_ports
 from boreal.local.processes import LocalProcesses
 from boreal.model.capacity import CapacityRange
 from boreal.names import DEFAULT_TIER
-from boreal.operations import current, instances, lifecycle, logical_slots, rehearsal
+from boreal.operations import clusters, current, instances, lifecycle, logical_slots, rehearsal
 from boreal.operations.regions import links
 from boreal.operations.reporter import Silent
 from boreal.operations.up_options import UpOptions
+from boreal.system.credential_faults import DEFAULT_GAP_S, MAX_GAP_S
 from boreal.testing.aws import AwsApi, start_api
 from boreal.testing.entries import create_clone
 from boreal.testing.rehearsal import Rehearsal
@@ -202,6 +203,28 @@ class Cluster:
         """Stop a process if it runs, start it, and return once it works."""
         lifecycle.restart(self._config(), check_name(self._config(), process))
 
+    def rotate_secret(self, name: str, *, gap_s: float = DEFAULT_GAP_S) -> None:
+        """Rotate the managed secret of the cluster `name`, which was created through `aws`, and end
+        the sessions of its master user and of its proxies.
+
+        The database has the new password for `gap_s` before the secret does.
+        """
+        from boreal.operations import credentials  # loads botocore
+
+        if not 0 <= gap_s <= MAX_GAP_S:
+            raise BadUsage(f"gap_s must be from 0 to {MAX_GAP_S:g}")
+        credentials.rotate_secret(self._config(name), gap_s)
+
+    def expired_tokens(self, name: str = "") -> AbstractContextManager[None]:
+        """Return a context in which earlier IAM tokens count as expired. Entering it ends the
+        sessions of IAM users and of proxies.
+
+        `name` is a cluster that was created through `aws`; by default this one.
+        """
+        from boreal.operations import credentials  # loads botocore
+
+        return credentials.expired_tokens(self._config(name))
+
     @contextmanager
     def rehearsal(self, *, stale_dns_s: float = 5.0, silent: bool = False) -> Iterator[Rehearsal]:
         """Yield endpoints that fail over as Aurora's do, as those of `boreal exec --addresses`.
@@ -225,8 +248,8 @@ class Cluster:
         """
         return cloned(self.data_dir)
 
-    def _config(self) -> cluster.ClusterConfig:
-        return current.load(self.data_dir)
+    def _config(self, name: str = "") -> cluster.ClusterConfig:
+        return current.load(clusters.directory(self.data_dir, name))
 
 
 def bring_up(options: UpOptions) -> None:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from boreal.recovery.evidence import Observation, refusals
+from boreal.system.credential_faults import CredentialEvent
 from lab.result import Cause
 
 _READ_ONLY = re.compile(r"in a read.only transaction|--(super-)?read-only option", re.IGNORECASE)
+_LOGIN_REFUSED = re.compile(r"authentication failed|Access denied for|password that was provided")
 _WRAPPER = re.compile(r"aws_advanced_python_wrapper|FailoverFailedError")
 
 WRITES_REACH_A_READER = Cause(
@@ -43,6 +45,23 @@ WRAPPER_MISSES_THE_WRITER = Cause(
     settings=('AwsWrapperConnection.connect(..., plugins="failover")',),
     manual="docs/connecting.md#drivers-that-know-aurora",
 )
+PASSWORD_IS_KEPT = Cause(
+    title="the former password is kept",
+    remedy="The application logs in with the password from before the rotation. Read the secret "
+    "again for each new connection, or after each refused login: the first read may come too early.",
+    settings=(
+        "SQLAlchemy: set the password in a do_connect listener",
+        "node-postgres: give a function as the password",
+    ),
+    manual="docs/connection-pools.md#credentials-change",
+)
+TOKEN_IS_KEPT = Cause(
+    title="an expired token is kept",
+    remedy="The application logs in with an IAM token that it made earlier, and a token lasts 15 "
+    "minutes. Make one for each new connection; that needs no call to AWS.",
+    settings=PASSWORD_IS_KEPT.settings,
+    manual="docs/connection-pools.md#credentials-change",
+)
 
 
 def likely_cause(errors: Iterable[str], seen: Observation | None, since_s: float) -> Cause | None:
@@ -53,6 +72,8 @@ def likely_cause(errors: Iterable[str], seen: Observation | None, since_s: float
     texts = [*errors, seen.late_output if seen else ""]
     if any(map(_READ_ONLY.search, texts)) or (seen and refusals(seen.since(since_s))):
         return WRITES_REACH_A_READER
+    if seen and (kept := _kept_credentials(seen.credential_events, texts)):
+        return kept
     if not (seen and seen.symptoms):
         return None
     is_wrapper = seen.uses_python_wrapper or any(map(_WRAPPER.search, texts))
@@ -61,3 +82,17 @@ def likely_cause(errors: Iterable[str], seen: Observation | None, since_s: float
     if seen.symptoms.stale_sessions:
         return WRITES_REACH_A_READER
     return SESSIONS_HANG if seen.symptoms.silent_sessions else None
+
+
+def _kept_credentials(
+    events: Mapping[CredentialEvent, float], texts: Iterable[str]
+) -> Cause | None:
+    """The cause, if credentials became invalid and were not renewed, or logins are still refused."""
+    is_refused = any(map(_LOGIN_REFUSED.search, texts))
+    for invalidated, renewed, cause in (
+        (CredentialEvent.TOKEN_EXPIRED, CredentialEvent.TOKEN_ACCEPTED, TOKEN_IS_KEPT),
+        (CredentialEvent.SECRET_ROTATED, CredentialEvent.SECRET_READ, PASSWORD_IS_KEPT),
+    ):
+        if invalidated in events and (is_refused or events.get(renewed, 0) < events[invalidated]):
+            return cause
+    return None

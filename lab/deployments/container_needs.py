@@ -9,7 +9,7 @@ from typing import Final
 from boreal.errors import BadUsage
 from boreal.names import CONTROL, ENDPOINTS, INSTANCE_NAMES, is_storage_node
 from lab.experiment import NO_SERVER_CRASHED, STORAGE_IS_INTACT, Experiment
-from lab.faults_spec import FLEET_CHANGES, READER, WRITER, FaultKind
+from lab.faults_spec import CREDENTIAL_FAULTS, FLEET_CHANGES, READER, WRITER, FaultKind
 from lab.workloads.ledger import WATCH_OPTION
 from lab.workloads.scan import EVERY_INSTANCE_OPTION
 
@@ -31,6 +31,7 @@ def unsupported(experiment: Experiment) -> list[str]:
     """The experiment's faults and options that need a local cluster."""
     return [
         *sorted(experiment.fault_kinds & {FaultKind.CLONE, FaultKind.REBOOT, *FLEET_CHANGES}),
+        *sorted(experiment.fault_kinds & CREDENTIAL_FAULTS.keys()),
         *(name for name in ("regions", "capacity") if getattr(experiment, name)),
         *experiment.own_fleet_features,
     ]
@@ -45,6 +46,11 @@ def check(experiment: Experiment) -> None:
         )
     if FaultKind.REBOOT in experiment.fault_kinds:
         raise BadUsage(f"{experiment.name} uses reboot; in containers, use `restart` instead")
+    if kinds := experiment.fault_kinds & CREDENTIAL_FAULTS.keys():
+        raise BadUsage(
+            f"{experiment.name} uses {min(kinds)}, which works through files in a local cluster's "
+            "directory. Run it without --against"
+        )
     if words := unsupported(experiment):
         raise BadUsage(
             f"{experiment.name} uses {', '.join(words)}, and the lab creates no containers. "

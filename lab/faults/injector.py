@@ -5,7 +5,7 @@ from __future__ import annotations
 import secrets
 import threading
 from collections.abc import Callable, Sequence
-from contextlib import nullcontext
+from contextlib import ExitStack, nullcontext
 from dataclasses import replace
 from functools import partial
 
@@ -16,12 +16,13 @@ from boreal.names import CONTROL
 from lab.deployments.deployment import Deployment
 from lab.deployments.local import LocalDeployment
 from lab.deployments.machine import MachineDeployment
-from lab.faults import clone, slow_process
+from lab.faults import clone, credentials, slow_process
 from lab.faults.fleet_changes import FleetChanges
 from lab.faults.journal import Journal, UndoAction
 from lab.faults.schedule import ScheduledFault
 from lab.faults.targets import Topology, choose
 from lab.faults_spec import (
+    CREDENTIAL_FAULTS,
     DISK_FAULTS,
     FLEET,
     FLEET_CHANGES,
@@ -93,6 +94,8 @@ class Injector:
         self._journal = Journal(deployment.state_dir)
         self._lock = threading.Lock()
         self._fleet_clock = threading.Lock()
+        self.until_judged = ExitStack()
+        """The faults that outlast the schedule. Close this once the recovery has been observed."""
         self._fleet_changes = (
             FleetChanges(deployment, clock, over, log)
             if isinstance(deployment, LocalDeployment)
@@ -125,6 +128,9 @@ class Injector:
             began_s, hit = self._fleet.execute(scheduled)
         elif action.kind is FaultKind.FAILOVER:
             began_s, hit = self._fail_over(action.targets[0])
+        elif action.kind in CREDENTIAL_FAULTS:
+            began_s = self._clock()
+            hit = credentials.inject(self._deployment, action, self.until_judged, self._log)
         elif action.kind is FaultKind.REBOOT:
             began_s, hit = self._reboot(scheduled, recent)
         else:

@@ -1,0 +1,5 @@
+description: The IAM tokens that were made so far expire, and the sessions end.
+
+faults:
+  - at: 1s
+    expire: tokens
