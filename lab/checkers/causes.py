@@ -48,7 +48,8 @@ WRAPPER_MISSES_THE_WRITER = Cause(
 PASSWORD_IS_KEPT = Cause(
     title="the former password is kept",
     remedy="The application logs in with the password from before the rotation. Read the secret "
-    "again for each new connection, or after each refused login: the first read may come too early.",
+    "again for each new connection, or after every refused login. One retry is not enough, because "
+    "the database gets the password before the secret does.",
     settings=(
         "SQLAlchemy: set the password in a do_connect listener",
         "node-postgres: give a function as the password",
@@ -87,7 +88,7 @@ def likely_cause(errors: Iterable[str], seen: Observation | None, since_s: float
 def _kept_credentials(
     events: Mapping[CredentialEvent, float], texts: Iterable[str]
 ) -> Cause | None:
-    """The cause, if credentials became invalid and were not renewed, or logins are still refused."""
+    """The cause, if credentials became invalid, and were not renewed or are still refused."""
     is_refused = any(map(_LOGIN_REFUSED.search, texts))
     for invalidated, renewed, cause in (
         (CredentialEvent.TOKEN_EXPIRED, CredentialEvent.TOKEN_ACCEPTED, TOKEN_IS_KEPT),

@@ -18,6 +18,7 @@ import pytest
 from boreal.errors import BadUsage, InvalidToken
 from boreal.security.access_keys import AccessKeys
 from boreal.system.accounts import Account
+from boreal.system.credential_faults import CredentialEvent, CredentialFaults
 from boreal.types import InstanceName
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig
@@ -120,6 +121,25 @@ async def test_a_token_needs_iam_authentication_unless_refusals_are_only_logged(
     await asyncio.sleep(0)  # it has found the option off, and waits for the next heartbeat
     views.append(ClusterView(iam_authentication=True))
     await login
+
+
+async def test_a_rehearsal_expires_only_earlier_tokens_and_only_meanwhile(
+    tmp_path: Path, keys: Path
+) -> None:
+    faults, earlier = CredentialFaults(tmp_path / "faults"), made()
+    config = replace(config_of(tmp_path, keys=keys), credential_faults=faults.directory)
+    check = checker(
+        config, LoginService(config).check, lambda: ClusterView(iam_authentication=True)
+    )
+    await check(earlier, ROLE)
+    assert not faults.directory.exists()
+    with faults.expiring_tokens():
+        with pytest.raises(InvalidToken, match="a rehearsal has expired"):
+            await check(earlier, ROLE)
+        assert list(faults.events(0)) == [CredentialEvent.TOKEN_EXPIRED]
+        await check(made(), ROLE)
+        assert CredentialEvent.TOKEN_ACCEPTED in faults.events(0)
+    await check(earlier, ROLE)
 
 
 async def test_malformed_requests_are_refused(place: Path) -> None:

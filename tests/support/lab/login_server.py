@@ -1,4 +1,4 @@
-"""An application for rehearsals that logs in with a managed secret or an IAM token, on either engine.
+"""An application for rehearsals that logs in with a secret or an IAM token, on either engine.
 
     python login_server.py PORT LOGIN RENEWAL [HOST:PORT]
 
@@ -8,7 +8,7 @@ HOST:PORT is a proxy's; the default is the address in DATABASE_URL.
 | argument | meaning |
 |---|---|
 | LOGIN | the ARN of a secret, or the name of a user who logs in by IAM |
-| RENEWAL | when it gets a password or token: `at-start`, `once-more` after the first refused login, or `always` |
+| RENEWAL | when it gets credentials: `at-start`, `once-more` after a refused login, or `always` |
 """
 
 import json

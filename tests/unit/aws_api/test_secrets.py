@@ -7,6 +7,7 @@ from its service model and from a public emulator's tests, those that were run a
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -16,6 +17,7 @@ from aws_api.secrets import schedule
 from aws_api.secrets.rotation import Rotation
 from aws_api.secrets.service import SecretsManager
 from aws_api.wire.errors import AwsError
+from boreal.system.credential_faults import CredentialEvent, CredentialFaults
 
 TOKENS = tuple(f"{n}" * 32 for n in range(3))
 
@@ -208,6 +210,31 @@ def test_a_schedule_runs_after_a_restart_and_not_before_its_time(
     assert shown["LastRotatedDate"] == due < shown["NextRotationDate"]
     secrets.restart_at(due + timedelta(minutes=1))
     assert secrets.password(managed) == second
+
+
+def test_a_rehearsal_delays_the_secrets_part_of_a_rotation(
+    rds, secrets: Client, managed: str, tmp_path
+) -> None:
+    faults, first = CredentialFaults(tmp_path / "faults"), secrets.password(managed)
+    rds.context.deployment = replace(rds.context.deployment, credential_faults=lambda _: faults)
+    service = SecretsManager(rds.context)
+
+    async def rotate() -> None:
+        with faults.delaying_rotation():
+            rotation = asyncio.create_task(service("RotateSecret", {"SecretId": managed}, None))
+            while not (faults.events(0) or rotation.done()):
+                await asyncio.sleep(0)
+            meanwhile = await service("GetSecretValue", {"SecretId": managed}, None)
+            assert meanwhile["SecretString"] == first
+        await rotation
+
+    asyncio.run(rotate())
+    assert list(faults.events(0)) == [
+        CredentialEvent.SECRET_READ,
+        CredentialEvent.PASSWORD_SET,
+        CredentialEvent.SECRET_ROTATED,
+    ]
+    assert secrets.password(managed) != first
 
 
 def test_weekly_rotation_can_be_cancelled(secrets: Client, managed: str) -> None:
