@@ -28,7 +28,7 @@ from lab.deployments.regions import GlobalDeployment
 from lab.display import Display
 from lab.experiment import STORAGE_IS_INTACT, Experiment
 from lab.faults import disk_image
-from lab.faults_spec import NETWORK_FAULTS, READER, WRITER
+from lab.faults_spec import CREDENTIAL_FAULTS, NETWORK_FAULTS, READER, WRITER
 
 AGAINST = click.Choice(("local", "compose", "kubernetes"))
 Fixture = Callable[[Experiment], AbstractContextManager[Deployment | GlobalDeployment]]
@@ -152,7 +152,7 @@ def _beyond_instances(experiment: Experiment) -> list[str]:
     storage nodes.
     """
     actions = [action for trigger in experiment.triggers for action in trigger.choices]
-    own = {WRITER, READER, *INSTANCE_NAMES}
+    own = {WRITER, READER, *INSTANCE_NAMES, *CREDENTIAL_FAULTS.values()}
     return [
         *(str(it) for it in actions if it.kind in NETWORK_FAULTS or not own.issuperset(it.targets)),
         *filter(experiment.expects, (STORAGE_IS_INTACT,)),
