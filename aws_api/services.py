@@ -35,7 +35,7 @@ from aws_api.proxy import calls as proxy_calls
 from aws_api.proxy.supervisor import Supervisor
 from aws_api.rds import backup_deletions, branches, reconciler
 from aws_api.rds.context import RdsContext
-from aws_api.rds.data_api_targets import target
+from aws_api.rds.data_api_targets import is_pause_due, target
 from aws_api.rds.events import calls as event_calls
 from aws_api.rds.events.collector import EventCollector
 from aws_api.rds.service import HANDLERS, handle
@@ -101,7 +101,10 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
         proxies = Supervisor(context, metrics, log_store)
         stack.push_async_callback(proxies.close)
         data_calls = CallCounter(proxies.add_metrics)
-        data = DataApi(partial(target, context, count=data_calls.count))
+        data = DataApi(
+            partial(target, context, count=data_calls.count),
+            is_pause_due=partial(is_pause_due, context),
+        )
         rds_calls = {**HANDLERS, **event_calls.handlers(events), **proxy_calls.handlers(proxies)}
         handlers: dict[str, Handler] = {
             "application-autoscaling": AutoScaling(context, scaler),

@@ -218,6 +218,7 @@ def to_json(found: Gathered) -> Json:
             "vdl": _lsn(vdl),
         },
         "writer": status.writer or _writer_at_work(found),
+        "pause": _pause(found.entry) if found.entry else None,
         "quorum_problem": (found.entry.state.quorum_problem or None) if found.entry else None,
         "storage": [_node(found, name, vdl) for name in found.nodes],
         "other_storage": [
@@ -237,6 +238,12 @@ def _proxies(found: Gathered) -> list[Json] | None:
         | {"identifier": proxy.name, "cluster": proxy.cluster, "addresses": proxy.addresses}
         for proxy in found.proxies
     ]
+
+
+def _pause(entry: CatalogEntry) -> str | None:
+    if entry.spec.power == entry.spec.PAUSED:
+        return "paused"
+    return "resuming" if entry.state.resuming else None
 
 
 def _restore(entry: CatalogEntry | None) -> Json | None:

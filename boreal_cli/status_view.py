@@ -5,6 +5,7 @@ from __future__ import annotations
 import textwrap
 from datetime import datetime
 
+from boreal.client.capacity import RESUME_S
 from boreal.local.command_lines import lacking, listed
 from boreal.model.disk_space import REMEDY
 from boreal.model.regions import describe_role
@@ -25,6 +26,10 @@ _LEGEND = (
     "tier   failover priority; 0 is promoted first",
 )
 _ACU_LEGEND = "ACUs   a serverless instance's capacity now: 2 GiB and a quarter of a CPU each"
+_PAUSE_HEADLINES = {
+    "paused": "the cluster is paused, because it was idle; the next connection resumes it",
+    "resuming": f"the cluster resumes from a pause, which takes {RESUME_S:g} s as on Aurora",
+}
 _QUICK_MS, _SLOW_MS = 50.0, 1000.0
 """The thresholds for colouring a reader's lag: negligible up to the first, bad above the second."""
 
@@ -67,6 +72,8 @@ def headline(report: Json, width: int) -> list[Line]:
             "continue without it; `boreal restart control` starts it"
         )
         return [line(Cell(part, "bold red")) for part in textwrap.wrap(text, min(width, 100))]
+    if pause := report.get("pause"):
+        return wrapped([(_PAUSE_HEADLINES[pause], "bold")], width)
     ready = volume["id"] if volume["ready"] else "not created yet"
     return [
         line(
@@ -199,6 +206,8 @@ def _leads(report: Json, kind: str, role: str, is_idle: bool) -> tuple[str, Cell
     identifiers = {row["name"]: row["identifier"] for row in report["compute"]}
     names = listed([identifiers.get(name, name) for name in endpoint["instances"]])
     at = f"{endpoint['address']}  " if endpoint["address"] else ""
+    if pause := report.get("pause"):
+        return f"{at}{role}", Cell(f"→ {pause}", "dim")
     none = (
         Cell("→ none in this region", "dim") if is_idle else Cell("→ none: clients wait", "yellow")
     )
@@ -227,7 +236,7 @@ def instances(report: Json, width: int) -> list[Line]:
             Cell(row["role"] or "-", "bold green" if row["role"] == "writer" else ""),
             row["zone"] or "-",
             str(row["tier"]),
-            _instance_state(row),
+            Cell(pause, "dim") if (pause := report.get("pause")) else _instance_state(row),
             *([_capacity(row)] if scales else []),
             str(row["postgres_port"]),
             row["flush_lsn"] or row["replay_lsn"] or "-",

@@ -47,6 +47,7 @@ from compute_node.orders import (
     order_to_wire,
 )
 from compute_node.pause_preparation import PausePreparation
+from compute_node.replay_delay import ReplayDelay
 from compute_node.scaling.resources import Resources
 from compute_node.scaling.scaler import Scaler
 from compute_node.start_failure import report_start_failure
@@ -108,6 +109,7 @@ class Agent:
         self.pause = PausePreparation(
             self._heartbeats.report_now, announces=not self._config.takes_handovers
         )
+        self.replay_delay = ReplayDelay()
         self.usage = UsageMeter(self._config, lambda: self.server_pid)
         self.scaler = Scaler(self._config, self.usage, self._serving, self._heartbeats.report_now)
 
@@ -420,6 +422,7 @@ class Agent:
                 report_now=self._heartbeats.report_now,
                 check_token=checker(self._config, self.logins.check, lambda: self._view),
                 call_aws=self.aws_tunnel.add_backend,
+                replay_delay=self.replay_delay,
             )
         )
         self.storage = storage

@@ -10,10 +10,12 @@ from typing import Any
 from grpc import aio
 
 from boreal.errors import NotNow
+from boreal.model.replay_lag import check_reader_lag
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
 from boreal.types import NodeName
 from compute_node.agent import Agent
 
+_POLL_S = 0.02
 _NOT_SERVING = "it is starting, stopping or changing its role"
 _Context = aio.ServicerContext[Any, Any]
 
@@ -107,6 +109,18 @@ class ComputeService(compute_pb2_grpc.ComputeServicer):
                     async with asyncio.timeout(self._agent.pause.limit_s):
                         await anext(request_iterator, None)
             return
+
+    async def DelayReplay(
+        self, request: compute_pb2.DelayReplayRequest, context: _Context
+    ) -> AsyncIterator[compute_pb2.DelayReplayResponse]:
+        """Make the instance lag as a reader, until the call is cancelled."""
+        delay_s = request.delay_us / 1e6
+        check_reader_lag(delay_s)
+        with self._agent.replay_delay.requested(delay_s):
+            while (instance := self._agent.instance) and instance.is_preparing_delay:
+                await asyncio.sleep(_POLL_S)
+            yield compute_pb2.DelayReplayResponse()
+            await asyncio.Event().wait()
 
     async def ControlImport(
         self, request: compute_pb2.ControlImportRequest, context: _Context

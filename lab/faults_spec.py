@@ -21,6 +21,8 @@ _NO_READER = "there is no reader; add `cluster: {readers: 1}` at the top"
 NO_REGIONS = "needs a global cluster; add `regions: {secondaries: {us-east-2: }}` at the top"
 
 WRITER, READER, STORAGE_NODE, ZONE = "writer", "reader", "storage-node", "zone"
+WRITERS_ZONE = "writers-zone"
+"""The fault target for the storage nodes and the instances in the zone of the current writer."""
 FLEET = "fleet"
 """The fault target for all processes of a temporary fleet, as if it had a machine to itself."""
 NEW_NODE = "new-node"
@@ -410,13 +412,21 @@ def _instances(readers: int) -> tuple[str, ...]:
 
 
 def _targets(readers: int) -> tuple[str, ...]:
-    return (WRITER, READER, CONTROL, ENDPOINTS, *_STORAGE_TARGETS, *_instances(readers))
+    return (
+        WRITER,
+        WRITERS_ZONE,
+        READER,
+        CONTROL,
+        ENDPOINTS,
+        *_STORAGE_TARGETS,
+        *_instances(readers),
+    )
 
 
 def _targets_of(kind: FaultKind, readers: int) -> tuple[str, ...]:
     instances = (WRITER, READER, *_instances(readers))
     if kind is FaultKind.LOST_DISK:
-        return *_STORAGE_TARGETS, *instances
+        return *_STORAGE_TARGETS, WRITERS_ZONE, *instances
     return instances if kind in {*INSTANCE_FAULTS, FaultKind.REBOOT} else _targets(readers)
 
 

@@ -44,6 +44,7 @@ def topology_of(status: Status) -> Topology:
     letters = dict(zip(sorted({node["zone"] for node in status["storage"]}), "abc", strict=False))
     return Topology(
         zones={node["name"]: letters.get(node["zone"], "") for node in status["storage"]},
+        instance_zones={x["name"]: letters.get(x.get("zone"), "") for x in status["compute"]},
         writer=next((name for name, role in found.items() if role == WRITER), None),
         readers=tuple(name for name, role in found.items() if role == "reader"),
         running=frozenset(

@@ -33,7 +33,10 @@ class DataApi:
         *,
         limits: Limits | None = None,
         clock: Callable[[], float] = time.monotonic,
+        is_pause_due: Callable[[], bool] = bool,
     ) -> None:
+        """While `is_pause_due` returns true, no idle session is kept: it would prevent a pause."""
+        self._is_pause_due = is_pause_due
         self._databases = databases
         self._limits = limits or Limits()
         self._clock = clock
@@ -69,8 +72,9 @@ class DataApi:
     async def sweep(self) -> None:
         """Roll back expired transactions and close idle sessions."""
         await self._transactions.end_expired()
+        idle_s = 0 if self._is_pause_due() else self._limits.connection_idle_s
         for target, pool in list(self._pools.items()):
-            await pool.close_idle(self._limits.connection_idle_s)
+            await pool.close_idle(idle_s)
             if pool.is_unused:
                 self._pools.pop(target, None)
 

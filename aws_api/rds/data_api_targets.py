@@ -20,9 +20,11 @@ from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster
 from aws_api.refusals import log_allowed
 from aws_api.secrets import store
 from aws_api.wire.errors import AwsError
+from boreal.client.capacity import is_resumed_slowly
 from boreal.engines import MYSQL
 from boreal.errors import BorealError
 from boreal.names import DATABASE
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 
 
 async def target(
@@ -40,6 +42,7 @@ async def target(
     require_own_region(context, resource_arn, "BadRequestException")
     try:
         cluster = await _cluster(context, resource_arn)
+        await _refuse_while_resuming(context, cluster)
         login = context.login(cluster)
     except BorealError as error:
         raise AwsError("DatabaseUnavailableException", error.message) from error
@@ -55,6 +58,29 @@ async def target(
         return MysqlTarget(login=login, name=name)
     name = name or DATABASE
     return PostgresTarget(dsn=dsn(login, name), name=name, strict=cluster.state.like_aurora)
+
+
+def is_pause_due(context: RdsContext) -> bool:
+    """Whether a cluster is to pause as soon as it has no session."""
+    clusters = context.watched.clusters.values() if context.watched else ()
+    return any(cluster.state.pauses_when_idle for cluster in clusters)
+
+
+async def _refuse_while_resuming(context: RdsContext, cluster: Cluster) -> None:
+    """Begin to resume a paused cluster with a minimum of 0 ACU, and fail at once, as AWS does.
+
+    Other clusters pause only in Boreal, so their callers wait for the short resume instead.
+    """
+    if not is_resumed_slowly(cluster.spec, cluster.state):
+        return
+    if cluster.spec.power == ClusterSpec.PAUSED:
+        await context.control.catalog.resume(cluster.spec)
+    writer = next((x for x in cluster.instances if x.spec.name == cluster.writer_member), cluster)
+    raise AwsError(
+        "DatabaseResumingException",
+        f"The Aurora DB instance {writer.name} is resuming after being auto-paused. Please wait a "
+        "few seconds and try again.",
+    )
 
 
 async def _cluster(context: RdsContext, arn: str) -> Cluster:

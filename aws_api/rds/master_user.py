@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import secrets
 import uuid
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -20,6 +20,7 @@ from aws_api.rds.resources import Cluster
 from aws_api.records import Private, Records, Secret
 from aws_api.secrets import store
 from aws_api.wire.errors import AwsError
+from boreal.client.capacity import is_resumed_slowly
 from boreal.errors import BorealError
 from boreal.model.password_salt import salt_of
 from boreal.names import FIRST, MASTER_USER
@@ -271,12 +272,15 @@ async def apply(
     )
     login = context.login(cluster)
     login = replace(login, password=await _foreign_password(context, cluster) or login.password)
-    for known in _own_passwords(context, cluster):
-        with suppress(WrongPassword):
-            await cluster.engine.apply_master_user(replace(login, password=known), user)
-            break
-    else:
-        await cluster.engine.apply_master_user(login, user)
+    # Its login would time out in the slow resume that a connection begins.
+    resumes_slowly = is_resumed_slowly(cluster.spec, cluster.state)
+    async with context.control.catalog.hold(cluster.spec.name) if resumes_slowly else nullcontext():
+        for known in _own_passwords(context, cluster):
+            with suppress(WrongPassword):
+                await cluster.engine.apply_master_user(replace(login, password=known), user)
+                break
+        else:
+            await cluster.engine.apply_master_user(login, user)
     context.change_private(cluster.key, password_volume=cluster.state.volume_id)
 
 

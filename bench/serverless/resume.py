@@ -1,4 +1,8 @@
-"""The time from a connection attempt on a paused cluster to the answer to its first query."""
+"""The time from a connection attempt on a paused cluster to the answer to its first query.
+
+With a minimum of 0 ACU that is Aurora's time, which Boreal imitates. The cluster without a range
+shows how long the start itself takes.
+"""
 
 from __future__ import annotations
 

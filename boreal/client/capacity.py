@@ -6,10 +6,12 @@ from typing import Final
 
 from boreal.model.capacity import CapacityRange, size_of
 from boreal.names import DEFAULT_TIER
-from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSize, InstanceSpec
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, ClusterState, InstanceSize, InstanceSpec
 
 PAUSE_AFTER_S: Final = 300
 """The idle time after which a cluster with a minimum of 0 ACU pauses, by default as on Aurora."""
+RESUME_S: Final = 15.0
+"""How long a client waits for a cluster with a minimum of 0 ACU to resume: Aurora's usual time."""
 
 
 def range_of(spec: ClusterSpec) -> CapacityRange | None:
@@ -22,6 +24,18 @@ def range_of(spec: ClusterSpec) -> CapacityRange | None:
 def scales_to_zero(spec: ClusterSpec) -> bool:
     """Whether the cluster has a capacity range with a minimum of 0 ACU."""
     return spec.HasField("capacity") and not spec.capacity.min_acu
+
+
+def is_resumed_slowly(spec: ClusterSpec, state: ClusterState) -> bool:
+    """Whether a new connection would now wait for a resume that takes `RESUME_S`."""
+    return state.resuming or (spec.power == ClusterSpec.PAUSED and scales_to_zero(spec))
+
+
+def why_never_paused(spec: ClusterSpec) -> str:
+    """Why the cluster's spec keeps it from pausing when it is idle; empty if it does not."""
+    if spec.integrations:  # as on Aurora
+        return "the source of an integration never pauses"
+    return "" if spec.pause_after_s else "the cluster's auto-pause is off"
 
 
 def instance_size(acu: float) -> InstanceSize:

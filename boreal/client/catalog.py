@@ -16,7 +16,7 @@ from boreal.errors import BadUsage, BorealError, NotNow, UnknownOutcome, Unreach
 from boreal.names import CONTROL, FIRST
 from boreal.rpc.edge import calling
 from boreal.rpc.generated import catalog_pb2, catalog_pb2_grpc
-from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec, ClusterState
 
 _CALL_S: Final = 10.0
 _CREATE_S: Final = 330.0
@@ -98,13 +98,33 @@ class CatalogClient:
         raise NotNow(f"other clients keep changing the cluster {name}; try again")
 
     async def resume(self, cluster: ClusterSpec) -> None:
-        """Resume a paused cluster, by setting it to RUNNING. A stopped one stays stopped."""
+        """Begin to resume a paused cluster for a client. A stopped one stays stopped.
 
-        def set_running(spec: ClusterSpec) -> None:
-            if spec.power == ClusterSpec.PAUSED:
-                spec.power = ClusterSpec.RUNNING
+        With a minimum of 0 ACU that takes as long as on Aurora; `hold` does not.
+        """
+        request = catalog_pb2.ResumeRequest(name=cluster.name, uid=cluster.uid)
+        with calling(CONTROL, "Resume"):
+            await self._stub.Resume(request, timeout=stretched_s(_CALL_S))
 
-        await self.update(cluster.name, set_running, uid=cluster.uid)
+    async def pause(self, name: str, idle_within_s: float) -> bool:
+        """Pause the cluster as soon as it is idle, and return once its instances have stopped.
+
+        Returns False if it stays in use for `idle_within_s`. Raises BadUsage if it never pauses.
+        """
+        call = self._stub.PauseWhenIdle(catalog_pb2.CatalogQuery(name=name or FIRST))
+        try:
+            with calling(CONTROL, "PauseWhenIdle"):
+                spec = (await anext(aiter(call))).spec
+            async with asyncio.timeout(idle_within_s):
+                await self.wait(spec, lambda x: x.spec.power != ClusterSpec.RUNNING, "the pause")
+        except TimeoutError:
+            return False
+        finally:
+            call.cancel()
+        entry = await self.wait(
+            spec, lambda x: x.state.phase != ClusterState.STOPPING, "the instances to stop"
+        )
+        return entry.spec.power == ClusterSpec.PAUSED or entry.state.resuming
 
     async def delete(
         self, name: str, *, uid: str = "", final_snapshot: ClusterSpec | None = None

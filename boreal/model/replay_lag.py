@@ -4,10 +4,21 @@ from __future__ import annotations
 
 from collections import deque
 
+from boreal.errors import BadUsage
 from boreal.types import Lsn
 
+MAX_READER_LAG_S = 5.0
+"""The most lag that can be requested. With more, a MySQL reader would take its source for lost."""
 _MARKS = 256
 _MARK_EVERY_S = 0.005
+
+
+def check_reader_lag(lag_s: float) -> None:
+    """Raise BadUsage unless readers can be made to lag by `lag_s`."""
+    if not 0 <= lag_s <= MAX_READER_LAG_S:
+        raise BadUsage(
+            f"readers cannot lag by {lag_s:g}s; give up to {MAX_READER_LAG_S:g}s, such as 100ms"
+        )
 
 
 class ReplayLag:

@@ -8,9 +8,12 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 from boreal.client.capacity import PAUSE_AFTER_S, scales_to_zero
 from boreal.client.control import ControlClient, Place, connect, if_reachable
-from boreal.errors import BadUsage
+from boreal.concurrency.load_aware_timeout import stretched_s
+from boreal.errors import BadUsage, NotNow
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 
+IDLE_WITHIN_S = 15.0
+"""How long a requested pause waits for the sessions to end. node-postgres keeps them for 10 s."""
 _NO_AUTO_PAUSE = (
     "a new cluster cannot pause, because this control plane starts and stops no instances; "
     "leave out --pause-after, or use `make compose-up RUNTIME=docker`"
@@ -66,3 +69,16 @@ def resume(place: Place) -> None:
             raise BadUsage(f"the cluster {entry.spec.name} is stopped; `{start}` starts it")
 
     asyncio.run(hold_briefly())
+
+
+async def pause(place: Place, idle_within_s: float) -> None:
+    """Pause the cluster as soon as it is idle, whatever its time for auto-pause.
+
+    Raises NotNow if it stays in use for `idle_within_s`, and BadUsage if it never pauses.
+    """
+    async with connect(place) as control:
+        if not await control.catalog.pause(place.name, stretched_s(idle_within_s)):
+            raise NotNow(
+                f"the cluster did not pause, because it stayed in use for {idle_within_s:g} s. An "
+                "idle session is enough, so close the pool's; see docs/auto-pause.md"
+            )

@@ -21,6 +21,7 @@ from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import control_plane_runs
 from boreal.local.ports import free_ports, is_free
 from boreal.local.processes import LocalProcesses
+from boreal.model.replay_lag import check_reader_lag
 from boreal.names import DATABASES, ENDPOINTS, FIRST, MASTER_USER
 from boreal.system import environment, libraries
 from boreal.system.syscalls import pidfd_open
@@ -41,6 +42,8 @@ class Rehearsal:
     """How long the writer endpoint leads to a former writer that has become a reader."""
     silent: bool = False
     """Whether the sessions of a lost writer get no further packet."""
+    reader_lag_s: float = 0.0
+    """How far the cluster's readers stay behind while the endpoints run."""
     addresses: bool = False
     """Whether clients get loopback addresses instead of AWS's host names."""
     handover: bool = True
@@ -71,6 +74,7 @@ def _command_line(config: ClusterConfig, rehearsal: Rehearsal, *options: str) ->
         *(f"--control={config.control_address}", f"--cluster={config.name or FIRST}"),
         f"--stale-dns={rehearsal.stale_dns_s}",
         *(("--silent",) if rehearsal.silent else ()),
+        *((f"--reader-lag={rehearsal.reader_lag_s}",) if rehearsal.reader_lag_s else ()),
         *(() if rehearsal.handover else ("--no-handover",)),
         *((f"--metrics-port={rehearsal.metrics_port}",) if rehearsal.metrics_port else ()),
         *options,
@@ -86,6 +90,10 @@ def start(config: ClusterConfig, rehearsal: Rehearsal) -> PrivateEndpoints:
         raise BadUsage(config.down_message)
     if init_progress.is_pending(config.fleet.directory):
         raise NotNow(f"the init scripts have not finished; `boreal up{where}` runs them")
+    check_reader_lag(rehearsal.reader_lag_s)
+    if rehearsal.reader_lag_s and len(config.compute) < (1 if config.secondary else 2):
+        add = f"boreal add-reader{where_option(config.data_dir)}"
+        raise BadUsage(f"the cluster has no reader that could lag; `{add}` adds one")
     hosts = config.hosts
     (port,) = free_ports(
         1,

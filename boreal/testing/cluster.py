@@ -19,7 +19,15 @@ from boreal.local.ports import free_ports
 from boreal.local.processes import LocalProcesses
 from boreal.model.capacity import CapacityRange
 from boreal.names import DEFAULT_TIER
-from boreal.operations import clusters, current, instances, lifecycle, logical_slots, rehearsal
+from boreal.operations import (
+    clusters,
+    current,
+    instances,
+    lifecycle,
+    logical_slots,
+    pausing,
+    rehearsal,
+)
 from boreal.operations.regions import links
 from boreal.operations.reporter import Silent
 from boreal.operations.up_options import UpOptions
@@ -195,6 +203,14 @@ class Cluster:
         """
         return asyncio.run(instances.fail_over(self._config(), target)).writer
 
+    def pause(self, *, idle_within_s: float = pausing.IDLE_WITHIN_S) -> None:
+        """Pause a cluster with a `capacity` such as "0:2" now, as if it had been idle for long.
+
+        The next connection resumes it, which takes Aurora's 15 seconds. Raises NotNow if a session
+        stays open for `idle_within_s`.
+        """
+        asyncio.run(pausing.pause(self._config(), idle_within_s))
+
     def kill(self, process: str) -> None:
         """Kill a process as a crash would. An instance comes back; a storage node does not."""
         LocalProcesses(self.data_dir).kill(check_name(self._config(), process))
@@ -226,15 +242,20 @@ class Cluster:
         return credentials.expired_tokens(self._config(name))
 
     @contextmanager
-    def rehearsal(self, *, stale_dns_s: float = 5.0, silent: bool = False) -> Iterator[Rehearsal]:
+    def rehearsal(
+        self, *, stale_dns_s: float = 5.0, silent: bool = False, reader_lag_s: float = 0.0
+    ) -> Iterator[Rehearsal]:
         """Yield endpoints that fail over as Aurora's do, as those of `boreal exec --addresses`.
 
         The writer endpoint leads to a former writer until that has been a reader for
-        `stale_dns_s`. With `silent`, a killed writer's sessions get no further packet.
+        `stale_dns_s`. With `silent`, a killed writer's sessions get no further packet. The readers
+        stay `reader_lag_s` behind until the block ends, for all of the cluster's clients.
         """
         if not stale_dns_s >= 0:
             raise BadUsage("stale_dns_s must be 0 or more")
-        behaviour = rehearsal.Rehearsal(stale_dns_s=stale_dns_s, silent=silent, addresses=True)
+        behaviour = rehearsal.Rehearsal(
+            stale_dns_s=stale_dns_s, silent=silent, reader_lag_s=reader_lag_s, addresses=True
+        )
         with rehearsal.private_endpoints(self._config(), behaviour) as endpoints:
             yield Rehearsal(
                 dsn=endpoints.url,

@@ -11,6 +11,7 @@ from typing import Final
 
 import click
 
+from boreal.client.durations import Timeout
 from boreal.errors import BadUsage
 from boreal.operations import current
 from boreal_cli.common import cluster_option
@@ -24,6 +25,13 @@ _ELF_HEADERS_BYTES: Final = 4096
 @cluster_option
 @stale_dns_option
 @silent_option
+@click.option(
+    "--reader-lag",
+    type=Timeout(),
+    default="0",
+    help="Keep the cluster's readers this far behind the writer until COMMAND ends, such as "
+    "100ms. Use it to find code that does not read its own writes.  [default: no added lag]",
+)
 @click.option(
     "--addresses",
     is_flag=True,
@@ -47,6 +55,7 @@ def exec_(
     data_dir: Path,
     stale_dns: float,
     silent: bool,
+    reader_lag: float,
     addresses: bool,
     no_handover: bool,
     metrics_port: int | None,
@@ -67,6 +76,7 @@ def exec_(
     Examples:
       boreal exec -- ./my-server
       boreal exec --silent --stale-dns 30s -- python app.py
+      boreal exec --reader-lag 100ms -- pytest
     """
     from boreal.operations.rehearsal import Rehearsal, application_environment, start
 
@@ -80,6 +90,7 @@ def exec_(
     rehearsal = Rehearsal(
         stale_dns_s=stale_dns,
         silent=silent,
+        reader_lag_s=reader_lag,
         addresses=addresses,
         handover=not no_handover,
         metrics_port=metrics_port or 0,

@@ -36,6 +36,7 @@ from compute_node.iam_auth import Check
 from compute_node.incarnation import Incarnation
 from compute_node.metrics import IoCounts
 from compute_node.orders import Order, Orders
+from compute_node.replay_delay import ReplayDelay
 from compute_node.sampling import Sampler
 from compute_node.scaling.resources import Resources
 from compute_node.storage.bundle_choice import BundleChoice
@@ -60,6 +61,7 @@ class InstanceSpec:
     """The callback that accepts or refuses a login with an IAM token."""
     call_aws: Callable[[asyncio.StreamReader, asyncio.StreamWriter], None]
     """The callback that takes the connection of a session that calls S3 or Lambda."""
+    replay_delay: ReplayDelay
 
 
 class Instance(ABC):
@@ -98,6 +100,11 @@ class Instance(ABC):
         Each server process has its own object.
         """
         return None
+
+    @property
+    def is_preparing_delay(self) -> bool:
+        """Whether the instance serves as a reader, and its replay delay is not yet in effect."""
+        return False
 
     @property
     @abstractmethod

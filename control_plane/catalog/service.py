@@ -10,7 +10,7 @@ from typing import Any, Final, Protocol
 
 from grpc import aio
 
-from boreal.client.capacity import add_instance
+from boreal.client.capacity import RESUME_S, add_instance, scales_to_zero, why_never_paused
 from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.engines.versions import ask_for_build
 from boreal.errors import BadUsage, NotNow
@@ -209,6 +209,33 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             yield self._describe(entry)
             await asyncio.Event().wait()
 
+    async def Resume(self, request: catalog_pb2.ResumeRequest, context: _Context) -> CatalogEntry:
+        """Resume a paused cluster for a client: with a minimum of 0 ACU, as slowly as Aurora."""
+        entry = self.catalog.get(request.name)
+        if request.uid != entry.spec.uid:
+            raise BadUsage(f"the cluster {request.name} was deleted, and another one has its name")
+        if _set_running(entry) and scales_to_zero(entry.spec):
+            entry.end_resuming()
+            entry.resuming = asyncio.get_running_loop().call_later(RESUME_S, entry.end_resuming)
+        return self._describe(entry)
+
+    async def PauseWhenIdle(
+        self, request: catalog_pb2.CatalogQuery, context: _Context
+    ) -> AsyncIterator[CatalogEntry]:
+        """Have the endpoints pause a cluster once it is idle, until the call is cancelled."""
+        entry = self.catalog.get(request.name)
+        if why := why_never_paused(entry.spec):
+            raise BadUsage(f"{why}; see docs/auto-pause.md")
+        entry.admit(Operation.PAUSE)
+        entry.pause_requests += 1
+        entry.service.changed.notify()
+        try:
+            yield self._describe(entry)
+            await asyncio.Event().wait()
+        finally:
+            entry.pause_requests -= 1
+            entry.service.changed.notify()
+
     async def Upgrade(self, request: catalog_pb2.UpgradeRequest, context: _Context) -> CatalogEntry:
         """Begin, schedule or cancel an upgrade."""
         await self._first_pass()
@@ -250,10 +277,10 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         entry.holds += 1
         entry.service.changed.notify()
         try:
-            if entry.spec.power == ClusterSpec.PAUSED and not entry.spec.deleting:
-                spec = deepcopy(entry.spec)
-                spec.power = ClusterSpec.RUNNING
-                entry.save(spec)
+            was_resuming = entry.resuming is not None
+            entry.end_resuming()
+            if _set_running(entry) or was_resuming:
+                spec = entry.spec
                 await self._until(
                     lambda: _has_resumed(entry), _RESUME_S, f"{name} has not resumed yet"
                 )
@@ -263,6 +290,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             yield entry
         finally:
             entry.holds -= 1
+            entry.service.changed.notify()
             entry.service.changed.notify()
 
     def add_snapshot(self, source: Entry, name: str, uid: str, lsn: int) -> None:
@@ -369,6 +397,16 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
                     await self._changed.wait()
         except TimeoutError:
             raise NotNow(f"{otherwise}; the control plane keeps trying") from None
+
+
+def _set_running(entry: Entry) -> bool:
+    """Set a paused cluster to RUNNING, and return whether it was paused."""
+    if entry.spec.power != ClusterSpec.PAUSED or entry.spec.deleting:
+        return False
+    spec = deepcopy(entry.spec)
+    spec.power = ClusterSpec.RUNNING
+    entry.save(spec)
+    return True
 
 
 def _has_resumed(entry: Entry) -> bool:

@@ -99,6 +99,8 @@ def describe(entry: Entry, builds: Sequence[EngineBuild]) -> CatalogEntry:
         instances=instances,
         placement=entry.placement,
         held=entry.holds > 0,
+        resuming=entry.resuming is not None,
+        pauses_when_idle=entry.pause_requests > 0,
         backup=entry.backup,
         restore=_restore(entry),
         membership=_membership(entry),

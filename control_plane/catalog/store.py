@@ -81,6 +81,10 @@ class Entry:
     """The error that made the entry's creation fail. Such an entry is being deleted."""
     holds: int = 0
     """The number of callers, such as Catalog.Hold, that keep the cluster from pausing."""
+    pause_requests: int = 0
+    """The number of open calls of Catalog.PauseWhenIdle."""
+    resuming: asyncio.TimerHandle | None = None
+    """The timer that ends the wait of the clients for which the cluster resumes."""
     backup: BackupState | None = None
     """The state of the entry's backup; None without a retention period. `Replication` owns this
     field, `restore` and `archived`.
@@ -103,6 +107,13 @@ class Entry:
     """The incarnation that the last reboot ends, by the name of an external instance. No runtime
     can restart such an instance, so the responses to its heartbeats ask its agent.
     """
+
+    def end_resuming(self) -> None:
+        """Let clients connect as soon as the instances serve."""
+        if self.resuming:
+            self.resuming.cancel()
+            self.resuming = None
+            self.service.changed.notify()
 
     def note_reboot(self, name: InstanceName) -> None:
         """Record that the spec now asks for a reboot of an instance."""

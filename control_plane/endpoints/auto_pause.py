@@ -12,9 +12,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Iterator, Mapping
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager, suppress
 from typing import Final, NoReturn
 
+from boreal.client.capacity import RESUME_S, why_never_paused
 from boreal.client.catalog import CatalogClient
 from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import BorealError, NotNow
@@ -57,12 +58,21 @@ class AutoPause:
         """The activity of each running instance at the last idle check."""
         self._pause_unfinished = False
         self._readers_due: float | None = None
+        self._resuming = ExitStack()
+        """Holds new connections while the catalog says that the cluster is resuming."""
         self._last_failure = ""
         self._wakeup = asyncio.Event()
         router.on_waiting = self._wakeup.set
 
     def update(self, entry: CatalogEntry) -> None:
         """Apply the cluster's current catalog entry."""
+        if not entry.state.resuming:
+            self._resuming.close()
+        elif not self._entry.state.resuming:
+            self._resuming.enter_context(self._router.holding())
+            # Clients must not wait longer if the control plane goes down meanwhile.
+            limit = asyncio.get_running_loop().call_later(RESUME_S, self._resuming.close)
+            self._resuming.callback(limit.cancel)
         self._entry = entry
         self._wakeup.set()
 
@@ -74,7 +84,8 @@ class AutoPause:
             self._wakeup.clear()
             self._update_resumes()
             spec = self._entry.spec
-            interval_s = min(max(spec.pause_after_s / 10, _MIN_INTERVAL_S), _MAX_INTERVAL_S)
+            pause_after_s = 0 if self._entry.state.pauses_when_idle else spec.pause_after_s
+            interval_s = min(max(pause_after_s / 10, _MIN_INTERVAL_S), _MAX_INTERVAL_S)
             if self._pause_unfinished or (spec.power == ClusterSpec.PAUSED and self._has_waiting()):
                 with self._logged("cannot resume the cluster"):
                     await self._resume()
@@ -83,7 +94,7 @@ class AutoPause:
                 self._activity, interval_s = {}, _MAX_INTERVAL_S
             elif await self._was_used():
                 used_at = clock()
-            elif clock() - used_at >= spec.pause_after_s:
+            elif clock() - used_at >= pause_after_s:
                 with self._logged("cannot pause the cluster"):
                     await self._pause(spec)
                 used_at, interval_s = clock(), _MIN_INTERVAL_S
@@ -102,6 +113,8 @@ class AutoPause:
         if spec.power != ClusterSpec.RUNNING:
             router.resumes = spec.power == ClusterSpec.PAUSED
             self._readers_due = None
+        elif self._entry.state.resuming:
+            router.resumes = True
         elif router.resumes and not self._pause_unfinished:
             now = asyncio.get_running_loop().time()
             if router.routes and self._readers_due is None:
@@ -116,8 +129,8 @@ class AutoPause:
         spec = self._entry.spec
         return (
             spec.power == ClusterSpec.RUNNING
-            and spec.pause_after_s > 0
-            and not spec.integrations  # as on Aurora
+            and not why_never_paused(spec)
+            and not self._entry.state.resuming
             and not self._entry.state.held
             and not self._entry.state.HasField("restore")
             and bool(self._agents())

@@ -129,7 +129,7 @@ class Router:
         """
         self.resumes = False
         """Whether the cluster starts its instances for a connection that waits."""
-        self._held = False
+        self._holds = 0
         self._pausing = False
         self.routed = False
         """Whether the control plane has sent a routing yet. Read only."""
@@ -190,11 +190,11 @@ class Router:
     @contextmanager
     def holding(self) -> Iterator[None]:
         """Make new connections wait inside the context, instead of routing them."""
-        self._held = True
+        self._holds += 1
         try:
             yield
         finally:
-            self._held = False
+            self._holds -= 1
             self._table.notify()
 
     def stop(self) -> None:
@@ -320,7 +320,7 @@ class Router:
                         return outcome
                     continue
                 route = self._table.choose(connection.endpoint, connection.among)
-                if route is not None and not self._held:
+                if route is not None and not self._holds:
                     if not route.handover and self.tracked.full:
                         return _TOO_MANY_RELAYED
                     if await self._offer(connection, route, deadline):

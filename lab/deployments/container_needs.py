@@ -9,7 +9,14 @@ from typing import Final
 from boreal.errors import BadUsage
 from boreal.names import CONTROL, ENDPOINTS, INSTANCE_NAMES, is_storage_node
 from lab.experiment import NO_SERVER_CRASHED, STORAGE_IS_INTACT, Experiment
-from lab.faults_spec import CREDENTIAL_FAULTS, FLEET_CHANGES, READER, WRITER, FaultKind
+from lab.faults_spec import (
+    CREDENTIAL_FAULTS,
+    FLEET_CHANGES,
+    READER,
+    WRITER,
+    WRITERS_ZONE,
+    FaultKind,
+)
 from lab.workloads.ledger import WATCH_OPTION
 from lab.workloads.scan import EVERY_INSTANCE_OPTION
 
@@ -109,4 +116,6 @@ def is_instance(name: str) -> bool:
 def _may_mean(word: str, name: str) -> bool:
     if word in (CONTROL, ENDPOINTS) or is_instance(word) or is_storage_node(word):
         return word == name
+    if word == WRITERS_ZONE:
+        return is_instance(name) or is_storage_node(name)
     return is_instance(name) if word in (WRITER, READER) else is_storage_node(name)

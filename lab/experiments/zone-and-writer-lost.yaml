@@ -16,7 +16,7 @@ workloads:
 faults:
   - at: 8s
     for: 12s
-    kill: [zone-b, writer]
+    kill: writers-zone
 
 expectations:
   - nothing-lost

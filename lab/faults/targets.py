@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from boreal.names import ZONES
-from lab.faults_spec import NEW_NODE, READER, STORAGE_NODE, WRITER, ZONE, ZONE_NAMES
+from lab.faults_spec import NEW_NODE, READER, STORAGE_NODE, WRITER, WRITERS_ZONE, ZONE, ZONE_NAMES
 from lab.regions_spec import PRIMARY, SECONDARY
 
 
@@ -24,6 +24,8 @@ class Topology:
     """Each storage node's zone: a, b or c. On Kubernetes the scheduler decides."""
     other_zones: Mapping[str, str] = field(default_factory=dict)
     """The zone of each storage node that is not a member of the cluster's protection group."""
+    instance_zones: Mapping[str, str] = field(default_factory=dict)
+    """Each instance's zone, named as in `zones`; empty while it has none."""
     new_nodes: tuple[str, ...] = ()
     """The storage nodes that are taking a member's place."""
 
@@ -77,6 +79,8 @@ def _candidates(word: str, topology: Topology) -> list[tuple[str, ...]]:
     """
     if word == ZONE:
         return [_nodes_of(zone, topology) for zone in ZONE_NAMES.values()]
+    if word == WRITERS_ZONE:
+        return [_writers_zone(topology)]
     if word in ZONE_NAMES:
         return [_nodes_of(ZONE_NAMES[word], topology)]
     roles: dict[str, Iterable[str]] = {
@@ -86,6 +90,14 @@ def _candidates(word: str, topology: Topology) -> list[tuple[str, ...]]:
         NEW_NODE: topology.new_nodes,
     }
     return [(name,) for name in roles.get(word, (word,))]
+
+
+def _writers_zone(topology: Topology) -> tuple[str, ...]:
+    """Return the running instances and the storage nodes of the writer's zone, if it is known."""
+    if not (zone := topology.instance_zones.get(topology.writer or "")):
+        return ()
+    instances = (name for name, its in topology.instance_zones.items() if its == zone)
+    return (*(name for name in instances if name in topology.running), *_nodes_of(zone, topology))
 
 
 def _nodes_of(zone: str, topology: Topology) -> tuple[str, ...]:

@@ -67,6 +67,8 @@ def _looked_up(
             return array_of(element)
     elif found := from_catalog(name, kind):
         return found
+    if name.startswith("reg"):  # AWS writes `regclass`, but `INTERVAL`
+        raise unsupported(name)
     raise unsupported('"CHAR"' if name == "char" else name.upper())
 
 

@@ -112,6 +112,28 @@ class CatalogEntry(_message.Message):
 Global___CatalogEntry: _TypeAlias = CatalogEntry  # noqa: Y015
 
 @_typing.final
+class ResumeRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    UID_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    uid: _builtins.str
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        uid: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "uid", b"uid"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ResumeRequest: _TypeAlias = ResumeRequest  # noqa: Y015
+
+@_typing.final
 class DeleteEntryRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1753,6 +1775,8 @@ class ClusterState(_message.Message):
     LAST_SERVED_WRITER_FIELD_NUMBER: _builtins.int
     RESTARTS_IN_PLACE_FIELD_NUMBER: _builtins.int
     QUORUM_PROBLEM_FIELD_NUMBER: _builtins.int
+    RESUMING_FIELD_NUMBER: _builtins.int
+    PAUSES_WHEN_IDLE_FIELD_NUMBER: _builtins.int
     LIKE_AURORA_FIELD_NUMBER: _builtins.int
     ENGINE_VERSION_FIELD_NUMBER: _builtins.int
     PENDING_UPGRADE_FIELD_NUMBER: _builtins.int
@@ -1781,6 +1805,10 @@ class ClusterState(_message.Message):
     """Why no commit can complete, while its storage nodes are fewer than a write quorum; else empty.
     `phase` does not show that, because the writer keeps its role.
     """
+    resuming: _builtins.bool
+    """see Catalog.Resume; the endpoints hold new connections meanwhile"""
+    pauses_when_idle: _builtins.bool
+    """see Catalog.PauseWhenIdle"""
     like_aurora: _builtins.bool
     """its setting boreal.like_aurora"""
     engine_version: _builtins.str
@@ -1834,6 +1862,8 @@ class ClusterState(_message.Message):
         last_served_writer: _builtins.str = ...,
         restarts_in_place: _builtins.bool = ...,
         quorum_problem: _builtins.str = ...,
+        resuming: _builtins.bool = ...,
+        pauses_when_idle: _builtins.bool = ...,
         like_aurora: _builtins.bool = ...,
         engine_version: _builtins.str = ...,
         pending_upgrade: Global___PendingUpgrade | None = ...,
@@ -1842,7 +1872,7 @@ class ClusterState(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "blue_green", b"blue_green", "membership", b"membership", "pending_upgrade", b"pending_upgrade", "placement", b"placement", "restore", b"restore"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "blue_green", b"blue_green", "encrypted", b"encrypted", "engine_version", b"engine_version", "error", b"error", "held", b"held", "instances", b"instances", "last_served_writer", b"last_served_writer", "like_aurora", b"like_aurora", "membership", b"membership", "observed_generation", b"observed_generation", "origin_lsn", b"origin_lsn", "pending_upgrade", b"pending_upgrade", "phase", b"phase", "placement", b"placement", "quorum_problem", b"quorum_problem", "restarts_in_place", b"restarts_in_place", "restore", b"restore", "start_failures", b"start_failures", "volume_id", b"volume_id", "writer", b"writer"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "blue_green", b"blue_green", "encrypted", b"encrypted", "engine_version", b"engine_version", "error", b"error", "held", b"held", "instances", b"instances", "last_served_writer", b"last_served_writer", "like_aurora", b"like_aurora", "membership", b"membership", "observed_generation", b"observed_generation", "origin_lsn", b"origin_lsn", "pauses_when_idle", b"pauses_when_idle", "pending_upgrade", b"pending_upgrade", "phase", b"phase", "placement", b"placement", "quorum_problem", b"quorum_problem", "restarts_in_place", b"restarts_in_place", "restore", b"restore", "resuming", b"resuming", "start_failures", b"start_failures", "volume_id", b"volume_id", "writer", b"writer"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

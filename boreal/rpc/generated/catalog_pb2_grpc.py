@@ -64,6 +64,16 @@ class CatalogStub(object):
                 request_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogQuery.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
                 _registered_method=True)
+        self.Resume = channel.unary_unary(
+                '/boreal.v2.Catalog/Resume',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.ResumeRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
+                _registered_method=True)
+        self.PauseWhenIdle = channel.unary_stream(
+                '/boreal.v2.Catalog/PauseWhenIdle',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogQuery.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
+                _registered_method=True)
         self.Upgrade = channel.unary_unary(
                 '/boreal.v2.Catalog/Upgrade',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.UpgradeRequest.SerializeToString,
@@ -133,6 +143,22 @@ class CatalogServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Resume(self, request, context):
+        """Resumes a paused cluster for a client, and answers at once. A stopped one stays stopped. With a
+        minimum capacity of 0 it is `resuming` for as long as Aurora takes, or until a Hold.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PauseWhenIdle(self, request, context):
+        """Makes the cluster pause as soon as it is idle, without waiting for its pause_after_s, until the
+        call is cancelled. Sends one message at once. BadUsage: the cluster never pauses.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Upgrade(self, request, context):
         """Schedules or cancels an upgrade, and answers once that is durable; see ClusterSpec.upgrade for
         its progress. BadUsage, with the reason: there is no such build or no newer one, or this cluster
@@ -188,6 +214,16 @@ def add_CatalogServicer_to_server(servicer, server):
             ),
             'Hold': grpc.unary_stream_rpc_method_handler(
                     servicer.Hold,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogQuery.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.SerializeToString,
+            ),
+            'Resume': grpc.unary_unary_rpc_method_handler(
+                    servicer.Resume,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.ResumeRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.SerializeToString,
+            ),
+            'PauseWhenIdle': grpc.unary_stream_rpc_method_handler(
+                    servicer.PauseWhenIdle,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogQuery.FromString,
                     response_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.SerializeToString,
             ),
@@ -367,6 +403,60 @@ class Catalog(object):
             request,
             target,
             '/boreal.v2.Catalog/Hold',
+            boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogQuery.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Resume(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.v2.Catalog/Resume',
+            boreal_dot_rpc_dot_generated_dot_catalog__pb2.ResumeRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PauseWhenIdle(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/boreal.v2.Catalog/PauseWhenIdle',
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogQuery.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
             options,

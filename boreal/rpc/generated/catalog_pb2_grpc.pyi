@@ -60,6 +60,14 @@ class CatalogStub:
     """Resumes a paused cluster and keeps it from pausing until the call is cancelled. Sends one
     message, once the instances that it resumed take clients.
     """
+    Resume: _grpc.UnaryUnaryMultiCallable[_catalog_pb2.ResumeRequest, _catalog_pb2.CatalogEntry]
+    """Resumes a paused cluster for a client, and answers at once. A stopped one stays stopped. With a
+    minimum capacity of 0 it is `resuming` for as long as Aurora takes, or until a Hold.
+    """
+    PauseWhenIdle: _grpc.UnaryStreamMultiCallable[_catalog_pb2.CatalogQuery, _catalog_pb2.CatalogEntry]
+    """Makes the cluster pause as soon as it is idle, without waiting for its pause_after_s, until the
+    call is cancelled. Sends one message at once. BadUsage: the cluster never pauses.
+    """
     Upgrade: _grpc.UnaryUnaryMultiCallable[_catalog_pb2.UpgradeRequest, _catalog_pb2.CatalogEntry]
     """Schedules or cancels an upgrade, and answers once that is durable; see ClusterSpec.upgrade for
     its progress. BadUsage, with the reason: there is no such build or no newer one, or this cluster
@@ -99,6 +107,14 @@ class CatalogAsyncStub(CatalogStub):
     Hold: _aio.UnaryStreamMultiCallable[_catalog_pb2.CatalogQuery, _catalog_pb2.CatalogEntry]  # type: ignore[assignment]
     """Resumes a paused cluster and keeps it from pausing until the call is cancelled. Sends one
     message, once the instances that it resumed take clients.
+    """
+    Resume: _aio.UnaryUnaryMultiCallable[_catalog_pb2.ResumeRequest, _catalog_pb2.CatalogEntry]  # type: ignore[assignment]
+    """Resumes a paused cluster for a client, and answers at once. A stopped one stays stopped. With a
+    minimum capacity of 0 it is `resuming` for as long as Aurora takes, or until a Hold.
+    """
+    PauseWhenIdle: _aio.UnaryStreamMultiCallable[_catalog_pb2.CatalogQuery, _catalog_pb2.CatalogEntry]  # type: ignore[assignment]
+    """Makes the cluster pause as soon as it is idle, without waiting for its pause_after_s, until the
+    call is cancelled. Sends one message at once. BadUsage: the cluster never pauses.
     """
     Upgrade: _aio.UnaryUnaryMultiCallable[_catalog_pb2.UpgradeRequest, _catalog_pb2.CatalogEntry]  # type: ignore[assignment]
     """Schedules or cancels an upgrade, and answers once that is durable; see ClusterSpec.upgrade for
@@ -172,6 +188,26 @@ class CatalogServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_abc.Iterator[_catalog_pb2.CatalogEntry], _abc.AsyncIterator[_catalog_pb2.CatalogEntry]]:
         """Resumes a paused cluster and keeps it from pausing until the call is cancelled. Sends one
         message, once the instances that it resumed take clients.
+        """
+
+    @_abc_1.abstractmethod
+    def Resume(
+        self,
+        request: _catalog_pb2.ResumeRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_catalog_pb2.CatalogEntry, _abc.Awaitable[_catalog_pb2.CatalogEntry]]:
+        """Resumes a paused cluster for a client, and answers at once. A stopped one stays stopped. With a
+        minimum capacity of 0 it is `resuming` for as long as Aurora takes, or until a Hold.
+        """
+
+    @_abc_1.abstractmethod
+    def PauseWhenIdle(
+        self,
+        request: _catalog_pb2.CatalogQuery,
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_catalog_pb2.CatalogEntry], _abc.AsyncIterator[_catalog_pb2.CatalogEntry]]:
+        """Makes the cluster pause as soon as it is idle, without waiting for its pause_after_s, until the
+        call is cancelled. Sends one message at once. BadUsage: the cluster never pauses.
         """
 
     @_abc_1.abstractmethod

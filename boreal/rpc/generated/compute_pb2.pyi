@@ -640,6 +640,40 @@ class PreparePauseResponse(_message.Message):
 Global___PreparePauseResponse: _TypeAlias = PreparePauseResponse  # noqa: Y015
 
 @_typing.final
+class DelayReplayRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DELAY_US_FIELD_NUMBER: _builtins.int
+    delay_us: _builtins.int
+    def __init__(
+        self,
+        *,
+        delay_us: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["delay_us", b"delay_us"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DelayReplayRequest: _TypeAlias = DelayReplayRequest  # noqa: Y015
+
+@_typing.final
+class DelayReplayResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DelayReplayResponse: _TypeAlias = DelayReplayResponse  # noqa: Y015
+
+@_typing.final
 class ListHotPagesRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

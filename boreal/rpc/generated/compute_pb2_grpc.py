@@ -79,6 +79,11 @@ class ComputeStub(object):
                 request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.Activity.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.PreparePauseResponse.FromString,
                 _registered_method=True)
+        self.DelayReplay = channel.unary_stream(
+                '/boreal.v2.Compute/DelayReplay',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.DelayReplayRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.DelayReplayResponse.FromString,
+                _registered_method=True)
         self.ControlImport = channel.unary_unary(
                 '/boreal.v2.Compute/ControlImport',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.ControlImportRequest.SerializeToString,
@@ -179,6 +184,14 @@ class ComputeServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def DelayReplay(self, request, context):
+        """Makes this instance replay later than it could, whenever it serves as a reader, until the call
+        is cancelled. Sends one message, once that is in effect. Of several calls the longest counts.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ControlImport(self, request, context):
         """Controls the writer's replication from a server outside Boreal, for `boreal import`. Later
         writers of the same volume continue it; those of a clone, backtrack or restore remove it.
@@ -259,6 +272,11 @@ def add_ComputeServicer_to_server(servicer, server):
                     servicer.PreparePause,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.Activity.FromString,
                     response_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.PreparePauseResponse.SerializeToString,
+            ),
+            'DelayReplay': grpc.unary_stream_rpc_method_handler(
+                    servicer.DelayReplay,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.DelayReplayRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.DelayReplayResponse.SerializeToString,
             ),
             'ControlImport': grpc.unary_unary_rpc_method_handler(
                     servicer.ControlImport,
@@ -524,6 +542,33 @@ class Compute(object):
             '/boreal.v2.Compute/PreparePause',
             boreal_dot_rpc_dot_generated_dot_compute__pb2.Activity.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_compute__pb2.PreparePauseResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DelayReplay(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/boreal.v2.Compute/DelayReplay',
+            boreal_dot_rpc_dot_generated_dot_compute__pb2.DelayReplayRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_compute__pb2.DelayReplayResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -70,6 +70,10 @@ class ComputeStub:
     NotNow during another such call. An instance that reports `pausing` ends the stream itself
     after 15 s, and the control plane keeps clients away if the cluster is paused by then.
     """
+    DelayReplay: _grpc.UnaryStreamMultiCallable[_compute_pb2.DelayReplayRequest, _compute_pb2.DelayReplayResponse]
+    """Makes this instance replay later than it could, whenever it serves as a reader, until the call
+    is cancelled. Sends one message, once that is in effect. Of several calls the longest counts.
+    """
     ControlImport: _grpc.UnaryUnaryMultiCallable[_compute_pb2.ControlImportRequest, _compute_pb2.ImportChannel]
     """Controls the writer's replication from a server outside Boreal, for `boreal import`. Later
     writers of the same volume continue it; those of a clone, backtrack or restore remove it.
@@ -125,6 +129,10 @@ class ComputeAsyncStub(ComputeStub):
     response new connections are rejected, until the caller ends its side of the stream.
     NotNow during another such call. An instance that reports `pausing` ends the stream itself
     after 15 s, and the control plane keeps clients away if the cluster is paused by then.
+    """
+    DelayReplay: _aio.UnaryStreamMultiCallable[_compute_pb2.DelayReplayRequest, _compute_pb2.DelayReplayResponse]  # type: ignore[assignment]
+    """Makes this instance replay later than it could, whenever it serves as a reader, until the call
+    is cancelled. Sends one message, once that is in effect. Of several calls the longest counts.
     """
     ControlImport: _aio.UnaryUnaryMultiCallable[_compute_pb2.ControlImportRequest, _compute_pb2.ImportChannel]  # type: ignore[assignment]
     """Controls the writer's replication from a server outside Boreal, for `boreal import`. Later
@@ -232,6 +240,16 @@ class ComputeServicer(metaclass=_abc_1.ABCMeta):
         response new connections are rejected, until the caller ends its side of the stream.
         NotNow during another such call. An instance that reports `pausing` ends the stream itself
         after 15 s, and the control plane keeps clients away if the cluster is paused by then.
+        """
+
+    @_abc_1.abstractmethod
+    def DelayReplay(
+        self,
+        request: _compute_pb2.DelayReplayRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_compute_pb2.DelayReplayResponse], _abc.AsyncIterator[_compute_pb2.DelayReplayResponse]]:
+        """Makes this instance replay later than it could, whenever it serves as a reader, until the call
+        is cancelled. Sends one message, once that is in effect. Of several calls the longest counts.
         """
 
     @_abc_1.abstractmethod

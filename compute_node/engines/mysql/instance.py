@@ -109,6 +109,7 @@ class MysqlInstance(Instance):
             inject=self._inject,
             view=spec.view,
         )
+        self._replay_delay = spec.replay_delay
         self._stop_requested = asyncio.Event()
         self._promoted = asyncio.Event()
         self._reader: Reader | None = None
@@ -147,6 +148,11 @@ class MysqlInstance(Instance):
         """
         server = self.context.server
         return server.resources if server else None
+
+    @property
+    def is_preparing_delay(self) -> bool:
+        """Whether the reader's server has yet to reconnect through the relay that delays it."""
+        return self._reader is not None and self._reader.is_preparing_delay
 
     @property
     def has_served(self) -> bool:
@@ -370,7 +376,7 @@ class MysqlInstance(Instance):
             if order.kind is OrderKind.READ and not writes:
                 self._storage.raise_epoch(order.epoch)
                 if reading is None:
-                    self._reader = Reader(self.context)
+                    self._reader = Reader(self.context, self._replay_delay)
                     reading = spawn(self._reader.run(), "reader")
             elif order.kind is OrderKind.WRITE and not writes:
                 writes, self._reader = True, None

@@ -31,6 +31,7 @@ from compute_node.engines.mysql.context import InstanceContext
 from compute_node.engines.mysql.data_directory import NewRedo
 from compute_node.engines.mysql.replication import cache_limit, prewarm, replay_gate, topology_gate
 from compute_node.engines.mysql.replication.conflicts import Conflicts
+from compute_node.engines.mysql.replication.delaying_relay import DelayingRelay
 from compute_node.engines.mysql.replication.follower import Follower, Source
 from compute_node.engines.mysql.replication.local_source import LocalSource
 from compute_node.engines.mysql.replication.progress import Mark, Progress
@@ -39,6 +40,7 @@ from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.engines.mysql.server.session import Session
 from compute_node.engines.mysql.shim.start_reads import BlockRange
 from compute_node.metrics import reader_metrics
+from compute_node.replay_delay import ReplayDelay
 from compute_node.sockets import listen_for
 from compute_node.storage.kept_point import KeptPoint
 from compute_node.storage.quorum_probe import QuorumProbe
@@ -70,8 +72,10 @@ class Reader:
     prewarm has ended. While no writer can commit, it takes them at once, except on a secondary.
     """
 
-    def __init__(self, context: InstanceContext) -> None:
+    def __init__(self, context: InstanceContext, delay: ReplayDelay) -> None:
         self._context = context
+        self._delay = delay
+        self._relay = DelayingRelay(delay)
         self._probe = QuorumProbe(context.storage)
         self._progress = Progress()
         self._follower = Follower(self, self._report)
@@ -93,6 +97,7 @@ class Reader:
         """The deadline of the running prewarm, or None without one."""
         self._prewarm_began = self._prewarm_ended = -math.inf
         self._changed = asyncio.Event()
+        delay.on_change = self._changed.set
         self._warned = ""
         self.takes_clients = False
 
@@ -119,6 +124,12 @@ class Reader:
     def cut_off(self) -> bool:
         """Whether fewer storage nodes answer than a writer needs."""
         return self._probe.cut_off
+
+    @property
+    def is_preparing_delay(self) -> bool:
+        """Whether a replay delay is requested, and clients may still see commits without it."""
+        receives = self.takes_clients and self._source is not None and not self._source.suspended
+        return receives and bool(self._delay.seconds) and not self._relay.is_delaying
 
     def metrics(self) -> Iterator[Metric]:
         """Yield the reader's replication metrics: its position, its lag and whether it has a
@@ -309,6 +320,7 @@ class Reader:
                     drivers, lambda: context.view, context.write_replica_status
                 )
                 tasks.spawn(gate, "topology gate")
+                tasks.spawn(self._relay.run(), "delaying relay")
                 await self._replicate(session)
 
     async def _replicate(self, session: Session) -> NoReturn:
@@ -321,7 +333,7 @@ class Reader:
             self._admit_if_caught_up()
             self._check_lag()
             source, mark = self._source, self._progress.awaited
-            await replica.follow(source)
+            await replica.follow(self._relay.route(source) if self.takes_clients else source)
             if mark is None:
                 await self._next_change(_CHECK_S if self._prewarm_until else None)
                 continue

@@ -14,6 +14,7 @@ from compute_node.engines.postgres.server.capacity import Capacity
 from compute_node.engines.postgres.server.hot_pages import HotPages
 from compute_node.engines.postgres.server.prewarm import AutoPrewarm
 from compute_node.engines.postgres.server.server import Postgres
+from compute_node.engines.postgres.walsender.delayed_wal import DelayedWal
 from compute_node.engines.postgres.walsender.server import WalSender
 from compute_node.incarnation import Incarnation
 from compute_node.lease import Lease
@@ -31,8 +32,9 @@ class InstanceContext:
     postgres: Postgres
     source: LogSource
     """The volume's durable WAL."""
+    delayed_wal: DelayedWal
     walsender: WalSender
-    """The walsender that serves `source` to PostgreSQL's walreceiver."""
+    """The walsender that serves `delayed_wal` to PostgreSQL's walreceiver."""
     pages: PageService
     lease: Lease
     prewarm: AutoPrewarm

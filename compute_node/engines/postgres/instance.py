@@ -355,7 +355,9 @@ class PostgresInstance(Instance):
             self.postgres.configure(self._settings)
         # Registered last, to run first: a task's thread may be using one of the components.
         stack.push_async_callback(tasks.end)
-        reader = self._roles.reader = Reader(context, self._spec.report_now)
+        reader = self._roles.reader = Reader(
+            context, self._spec.report_now, self._spec.replay_delay
+        )
         reader.update(self._view)
         reader.clients.on_use.append(self._functions.due.set)
         spawn(self._watch_fence(), "fence")

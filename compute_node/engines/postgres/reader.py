@@ -23,6 +23,8 @@ from compute_node.engines.postgres.server import catalog, control_file, conversi
 from compute_node.engines.postgres.server.client_sessions import ClientMonitor
 from compute_node.engines.postgres.server.server import Postgres
 from compute_node.engines.postgres.walsender.session import StandbyProgress
+from compute_node.incarnation import IncarnationState
+from compute_node.replay_delay import ReplayDelay
 from compute_node.storage.quorum_probe import QuorumProbe
 
 _POLL_S = 0.02
@@ -38,10 +40,13 @@ class Reader:
     sees arbitrarily stale data.
     """
 
-    def __init__(self, context: InstanceContext, on_admitted: Callable[[], None]) -> None:
+    def __init__(
+        self, context: InstanceContext, on_admitted: Callable[[], None], delay: ReplayDelay
+    ) -> None:
         """`on_admitted` is called when clients are admitted."""
         self._context = context
         self._on_admitted = on_admitted
+        self._delay = delay
         self._lag = ReplayLag()
         self._consistent = asyncio.Event()
         self._follower = Follower(
@@ -53,8 +58,9 @@ class Reader:
         self._oldest_xmin = 0
         """The xmin of the last hot standby feedback. It is kept across a timeline change."""
         self.takes_clients = False
-        self._on_durable(context.source.durable)
-        context.source.on_durable = self._on_durable
+        self._on_received(context.source.durable)
+        context.source.on_durable = self._on_received
+        context.delayed_wal.delay_s = self._delay_s
         context.walsender.on_progress = self._on_standby_progress
 
     @property
@@ -108,6 +114,15 @@ class Reader:
             group.create_task(self._admit(), name="admit")
             group.create_task(self._follow_wal_level(), name="wal_level")
         raise Internal("the reader's tasks ended unexpectedly")
+
+    def _delay_s(self) -> float:
+        """The requested replay delay, which must slow down neither a start nor a promotion."""
+        is_reader = self._context.incarnation.state is IncarnationState.READER
+        return self._delay.seconds if is_reader and self.takes_clients else 0.0
+
+    def _on_received(self, durable: Lsn) -> None:
+        self._context.delayed_wal.advanced()
+        self._on_durable(durable)
 
     def _on_durable(self, durable: Lsn) -> None:
         self._lag.given(durable, time.monotonic())

@@ -26,6 +26,7 @@ from compute_node.engines.postgres.server.capacity import Capacity
 from compute_node.engines.postgres.server.hot_pages import HotPages
 from compute_node.engines.postgres.server.prewarm import AutoPrewarm
 from compute_node.engines.postgres.server.server import Postgres
+from compute_node.engines.postgres.walsender.delayed_wal import DelayedWal
 from compute_node.engines.postgres.walsender.server import WalSender
 from compute_node.iam_auth import TokenServer
 from compute_node.lease import Lease
@@ -46,8 +47,9 @@ async def start_server(
 ) -> InstanceContext:
     """Restore PGDATA, and start PostgreSQL and its services. `stack` closes the services."""
     manifest, source = await restore(config, binaries, spec.storage, spec.bundle_choice)
+    delayed_wal = DelayedWal(source)
     walsender = await WalSender.start(
-        source, socket_dir=config.walsender_dir, port=config.postgres_port
+        delayed_wal, socket_dir=config.walsender_dir, port=config.postgres_port
     )
     stack.push_async_callback(walsender.close)
     pages = await PageService.start(
@@ -82,6 +84,7 @@ async def start_server(
         storage=spec.storage,
         postgres=postgres,
         source=source,
+        delayed_wal=delayed_wal,
         walsender=walsender,
         pages=pages,
         lease=lease,

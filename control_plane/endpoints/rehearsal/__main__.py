@@ -19,12 +19,14 @@ import uvloop
 from grpc import aio
 
 from boreal.client.catalog import CatalogClient
+from boreal.client.reader_lag import lagging
 from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import BadUsage, BorealError, Unreachable
 from boreal.names import ENVIRONMENT_PREFIX, FIRST, HOST
 from boreal.observability import logs
 from boreal.observability.metrics import served
+from boreal.rpc.edge import open_channel
 from boreal.rpc.generated.catalog_pb2 import CatalogListing
 from boreal.rpc.options import identity_options, take_identity
 from boreal.system.files import allow_open_files
@@ -52,6 +54,7 @@ class _Options:
     port: int
     reader_port: int | None
     metrics_port: int | None
+    reader_lag_s: float
     owner: int | None
     """A pidfd of the process whose exit ends this one; None if there is none."""
 
@@ -66,6 +69,10 @@ async def _serve(options: _Options, behaviour: Behaviour, tls: ssl.SSLContext | 
         )
         cluster = new_cluster(options.cluster)
         cluster.update(listing.entries[0])
+        if options.reader_lag_s:
+            await stack.enter_async_context(
+                lagging(CatalogClient(channel), open_channel, options.cluster, options.reader_lag_s)
+            )
         endpoints = RehearsalEndpoints(cluster, listing.region, behaviour)
         dns_port = 0
         if options.reader_port is None:
@@ -161,6 +168,12 @@ _PORT = click.IntRange(1, 65535)
     help="How long the writer endpoint leads to a former writer that has become a reader.",
 )
 @click.option("--silent", is_flag=True, help="Send a lost writer's sessions no further packet.")
+@click.option(
+    "--reader-lag",
+    default=0.0,
+    metavar="SECONDS",
+    help="Keep the cluster's readers this far behind, until this process ends.",
+)
 @click.option("--no-handover", is_flag=True, help="Relay all connections through this process.")
 @click.option("--metrics-port", type=_PORT, help="The HTTP port of /metrics and /ready.")
 @click.option(
@@ -178,6 +191,7 @@ def main(
     reader_port: int | None,
     stale_dns: float,
     silent: bool,
+    reader_lag: float,
     no_handover: bool,
     metrics_port: int | None,
     owner: int | None,
@@ -199,6 +213,7 @@ def main(
             port=port,
             reader_port=reader_port,
             metrics_port=metrics_port,
+            reader_lag_s=reader_lag,
             owner=pidfd_open(owner) if owner else None,
         )
         identity = take_identity(tls_dir, insecure=insecure)

@@ -148,7 +148,7 @@ def test_the_lab_hits_a_writer_of_the_runtime(cluster: ComposedCluster, tmp_path
     started_at = cluster.inspect("main-db-4")["State"]["StartedAt"]
     cluster.experiment("zone-and-writer-lost", f"--report={tmp_path}/report.html")
     (fault,) = json.loads((tmp_path / "report.json").read_text())["faults"]
-    assert (fault["hit"], fault["missed"]) == (["sn-3", "sn-4", "db-4"], [])
+    assert (fault["hit"], fault["missed"]) == (["db-1", "db-4", "sn-1", "sn-2"], [])
     assert cluster.inspect("main-db-4")["State"]["StartedAt"] > started_at
     (tmp_path / "supervised.yaml").write_text(_SUPERVISED)
     told = cluster.experiment(f"{tmp_path}/supervised.yaml", f"--report={tmp_path}/report.html")

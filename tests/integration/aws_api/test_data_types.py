@@ -118,7 +118,7 @@ async def test_results(client: DataClient, expression: str, field: dict[str, Any
         ("1::money", "The result contains the unsupported data type MONEY."),
         ("ROW(1,2)", "The result contains the unsupported data type RECORD."),
         ("'r'::\"char\"", 'The result contains the unsupported data type "CHAR".'),
-        ("'int4'::regtype", "The result contains the unsupported data type REGTYPE."),
+        ("'int4'::regtype", "The result contains the unsupported data type regtype."),
         ("'NaN'::float8", "NaN and Infinity values are not supported"),
         ("ARRAY['-inf'::real]", "NaN and Infinity values are not supported"),
     ],

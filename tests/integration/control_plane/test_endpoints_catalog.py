@@ -49,8 +49,8 @@ class Catalog(catalog_pb2_grpc.CatalogServicer):
                 sent = now
                 yield self.listing
 
-    async def Update(self, request, context):  # noqa: N802
-        self.entry.spec.CopyFrom(request)
+    async def Resume(self, request, context):  # noqa: N802
+        self.entry.spec.power = ClusterSpec.RUNNING
         self.changed.notify()
         return self.entry
 

@@ -16,6 +16,7 @@ from compute_node.engines.mysql.instance import MysqlInstance
 from compute_node.engines.mysql.server.user_settings import UserSettings
 from compute_node.incarnation import Incarnation, IncarnationState
 from compute_node.orders import Order, OrderKind, Orders
+from compute_node.replay_delay import ReplayDelay
 from compute_node.storage.bundle_choice import BundleChoice
 from compute_node.storage.volume_client import VolumeClient
 
@@ -51,6 +52,7 @@ async def test_an_order_update_with_former_gone_does_not_abort_the_promotion(tmp
         report_now=lambda: None,
         check_token=None,
         call_aws=None,
+        replay_delay=ReplayDelay(),
     )
     binaries = MysqlBinaries(home=tmp_path, account=Account.current())
     instance = MysqlInstance(config, binaries, tmp_path, UserSettings(config), spec)

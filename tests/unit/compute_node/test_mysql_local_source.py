@@ -21,6 +21,7 @@ from boreal.quorum import Lineage
 from compute_node.engines.mysql.bundles import DurableState
 from compute_node.engines.mysql.reader import Reader
 from compute_node.engines.mysql.replication.local_source import LocalSource, _Feed
+from compute_node.replay_delay import ReplayDelay
 from compute_node.storage.volume_client import VolumeClient
 from tests.support.waiting import until_async
 from tests.unit.compute_node.test_mysql_binlog_dump import (
@@ -113,7 +114,7 @@ async def test_a_start_at_any_record_sends_each_missing_transaction_whole():
 
 async def test_a_running_reader_has_a_local_source_only_while_its_cluster_is_a_secondary():
     view = SimpleNamespace(is_secondary=True, writer_address=None, instances=())
-    reader = Reader(SimpleNamespace(storage=VolumeClient("vol-1", 0), view=view))
+    reader = Reader(SimpleNamespace(storage=VolumeClient("vol-1", 0), view=view), ReplayDelay())
     async with task_group() as tasks:
         tasks.spawn(reader._follow_source(None), "source")
         for view.is_secondary in (True, False, True):

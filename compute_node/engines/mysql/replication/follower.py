@@ -37,6 +37,8 @@ class Source:
     """Whether the source is the reader's agent, which speaks no TLS and sends no heartbeats."""
     suspended: bool = False
     """Whether an injected failure has suspended this reader's replication."""
+    relay_port: int = 0
+    """The loopback port through which the server reaches the source; 0 if it does so directly."""
 
 
 class Receiver(Protocol):

@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from boreal.names import HOST
 from boreal.observability import logs
 from compute_node.engines.mysql.replication.follower import Source
 from compute_node.engines.mysql.server.accounts import REPLICATION
@@ -72,9 +73,10 @@ class Replica:
             return
         silence_s = _NO_TIMEOUT_S if source.local else SOURCE_SILENCE_S
         await execute("SET GLOBAL replica_net_timeout = %s", (silence_s,))
+        host, port = (HOST, source.relay_port) if source.relay_port else (source.host, source.port)
         await execute(
             "CHANGE REPLICATION SOURCE TO SOURCE_HOST = %s, SOURCE_PORT = %s, SOURCE_SSL = %s",
-            (source.host, source.port, int(self._authority is not None and not source.local)),
+            (host, port, int(self._authority is not None and not source.local)),
         )
         # Given here, the password is stored in no table.
         await execute("START REPLICA USER = %s PASSWORD = %s", (REPLICATION, source.password))

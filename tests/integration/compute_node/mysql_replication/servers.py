@@ -13,6 +13,7 @@ from compute_node.engines.mysql.reader import Reader
 from compute_node.engines.mysql.replication.follower import Source
 from compute_node.engines.mysql.replication.import_channel import ImportChannel
 from compute_node.engines.mysql.server.configuration import data_directory
+from compute_node.replay_delay import ReplayDelay
 from compute_node.storage.volume_client import VolumeClient
 from tests.support.prepared_mysql import run
 from tests.support.waiting import until, until_async
@@ -107,7 +108,7 @@ async def replay(script, server, replica, charset="utf8mb4"):
         report_now=lambda: None,
         write_replica_status=lambda: None,
     )
-    reader = Reader(context)
+    reader = Reader(context, ReplayDelay())
     reader.following(Source(host="127.0.0.1", port=server.config.postgres_port, password="secret"))
     reader.marked(LSN, gtids)
     async with task_group() as tasks:

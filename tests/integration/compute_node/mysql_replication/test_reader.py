@@ -19,6 +19,7 @@ from boreal.errors import ProcessFailed
 from compute_node.engines.mysql.reader import MAX_LAG_S, Reader
 from compute_node.engines.mysql.replication.follower import Source
 from compute_node.engines.mysql.shim import Counts
+from compute_node.replay_delay import ReplayDelay
 from compute_node.storage.volume_client import VolumeClient
 from tests.integration.compute_node.mysql_replication.servers import (
     as_admin,
@@ -38,7 +39,7 @@ async def reader(server):
         view=SimpleNamespace(is_secondary=False, instances=[]),
         report_now=lambda: None,
     )
-    return Reader(context)
+    return Reader(context, ReplayDelay())
 
 
 def announce(reader, source):
