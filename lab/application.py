@@ -10,19 +10,17 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager
-from http.client import HTTPConnection, HTTPException
+from contextlib import contextmanager
 from pathlib import Path
 from typing import IO
 
-from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.samples import Sample
 
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BadUsage, ProcessFailed
 from boreal.local.ports import free_ports
-from boreal.names import HOST
 from boreal.operations.stored_writes import compare
+from boreal.recovery.endpoint_metrics import scrape, symptoms_of
 from boreal.recovery.evidence import Symptoms
 from boreal.system.credential_faults import CredentialEvent, CredentialFaults
 from boreal_launcher import AS_MODULE
@@ -37,7 +35,6 @@ from lab.workloads.command import ID_VARIABLE, Command
 
 _STOP_S = 5.0
 _POLL_S = 0.2
-_METRICS_TIMEOUT_S = 5.0
 _PREDECESSOR_S = 5.0
 """How long a command workload may still succeed because of the application's previous run."""
 _START_STRETCH = 2
@@ -101,31 +98,10 @@ class Application:
 
         Returns None if the endpoints do not answer.
         """
-        if not (samples := self._metrics()):
-            return None
-
-        def total(name: str) -> int:
-            return int(sum(x.value for x in samples if x.name == f"boreal_endpoint_{name}"))
-
-        opened = (x for x in samples if x.name == "boreal_endpoint_instance_sessions_total")
-        return Symptoms(
-            connections=total("connections_total"),
-            stale_sessions=total("stale_sessions"),
-            silent_sessions=total("silent_sessions"),
-            held_silent_sessions=total("held_silent_sessions"),
-            writer_sessions=total("writer_sessions"),
-            opened={each.labels["instance_name"]: int(each.value) for each in opened},
-        )
+        return symptoms_of(self._metrics())
 
     def _metrics(self) -> list[Sample]:
-        connection = HTTPConnection(HOST, self._metrics_port, timeout=_METRICS_TIMEOUT_S)
-        try:
-            with closing(connection):
-                connection.request("GET", "/metrics")
-                text = connection.getresponse().read().decode()
-        except OSError, HTTPException:
-            return []
-        return [each for its in text_string_to_metric_families(text) for each in its.samples]
+        return scrape(self._metrics_port)
 
     def await_ready(
         self, checks: Sequence[Command], spec: ApplicationSpec, show: Callable[[str], None]

@@ -12,6 +12,7 @@ from dataclasses import replace
 import psutil
 
 from lab.checkers.lost_processes import ProcessInfo, Snapshot
+from lab.exit_codes import ExitCodes
 from lab.redaction import Redactor
 
 _CONNECTION_LOOKS = 20
@@ -30,6 +31,7 @@ class ProcessWatch:
         self._snapshots: list[Snapshot] = []
         self._looks = Counter[int]()
         self._connected: set[int] = set()
+        self._exit_codes = ExitCodes()
 
     def take_snapshot(self) -> None:
         """Record which processes run now. Only one thread may call this at a time."""
@@ -37,6 +39,8 @@ class ProcessWatch:
         for process in self._processes():
             with suppress(psutil.Error):  # it has just ended, or belongs to another user
                 if command := " ".join(process.cmdline()).strip():  # a zombie has none
+                    if process.pid not in self._looks and process.ppid() != os.getpid():
+                        self._exit_codes.follow(process.pid)
                     command, connected = self._redactor.text(command), self._is_connected(process)
                     found.append(
                         ProcessInfo(pid=process.pid, command=command, is_connected=connected)
@@ -48,7 +52,14 @@ class ProcessWatch:
         `now_s`.
         """
         zero_s = time.monotonic() - now_s
-        return [replace(each, at_s=each.at_s - zero_s) for each in list(self._snapshots)]
+        code_of = self._exit_codes.get
+        return [
+            Snapshot(
+                at_s=each.at_s - zero_s,
+                processes=[replace(x, exit_code=code_of(x.pid)) for x in each.processes],
+            )
+            for each in list(self._snapshots)
+        ]
 
     def _processes(self) -> list[psutil.Process]:
         children: dict[int, list[psutil.Process]] = {}

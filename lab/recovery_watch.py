@@ -3,60 +3,73 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
+from functools import partial
+from typing import Any
 
-from boreal.recovery.evidence import Observation, Sample
+from boreal.engines.session_state import RowsOf
+from boreal.errors import Failed
+from boreal.operations.aws_traffic import statements_through_aws
+from boreal.recovery.evidence import Observation
 from boreal.recovery.judge import OBSERVED_S
+from boreal.recovery.sampler import Instances, Sampler
 from lab.application import Application
-from lab.aws_traffic import statements_through_aws
 from lab.checkers import errors_end, lost_processes
-from lab.cluster_counters import ClusterCounters
 from lab.deployments.deployment import Deployment
 from lab.display import Display
 from lab.experiment import Experiment
 from lab.result import Fault, Span
 from lab.roles import UNAVAILABLE
+from lab.sessions import SqlError, connect, engine_of
 from lab.workloads.group import WorkloadGroup
 
 _POLL_S = 0.5
+_TIMEOUT_S = 5.0
 
 Roles = Mapping[str, Sequence[Span]]
 
 
-class _Sampler:
-    """Collects samples of one application's sessions and of the cluster's counters."""
+def instances_of(deployment: Deployment) -> Instances:
+    """Describe how a sampler queries the deployment's instances."""
+    return Instances(
+        engine=engine_of(deployment.dsn()),
+        dsns=deployment.instance_dsns,
+        connect=_session,
+        errors=(SqlError, Failed),
+    )
 
-    def __init__(
-        self, application: Application, deployment: Deployment, clock: Callable[[], float]
-    ) -> None:
-        self._application, self._data_dir, self._clock = application, deployment.state_dir, clock
-        self.counters = ClusterCounters(deployment.instance_dsns())
-        self.samples: list[Sample] = []
 
-    def take(self, roles: Roles) -> None:
-        """Append the application's session counts and the cluster's counters to `samples`.
+@contextmanager
+def _session(dsn: str) -> Iterator[RowsOf]:
+    with closing(connect(dsn, _TIMEOUT_S)) as session:
 
-        Nothing is appended if the application's endpoints do not answer.
-        """
-        at_s = self._clock()
-        if not (symptoms := self._application.symptoms()):
-            return
-        self.counters.update(name for name, its in roles.items() if its[-1].title != UNAVAILABLE)
-        sample = Sample(
-            at_s=at_s,
-            commits=self.counters.commits,
-            refusals=self.counters.refusals,
-            aws_statements=statements_through_aws(self._data_dir),
-            symptoms=symptoms,
-        )
-        self.samples.append(sample)
+        def rows_of(statement: str) -> list[Any]:
+            session.deadline_s = time.monotonic() + _TIMEOUT_S
+            return session.run(statement)
+
+        yield rows_of
+
+
+def sampler_of(
+    application: Application | None, deployment: Deployment, clock: Callable[[], float]
+) -> Sampler:
+    """Build the sampler for `watch`. Without an application, it takes no samples."""
+    symptoms = application.symptoms if application else lambda: None
+    through_aws = partial(statements_through_aws, deployment.state_dir)
+    return Sampler(instances_of(deployment), symptoms, clock, through_aws)
+
+
+def _sample_error(sampler: Sampler, roles: Roles) -> str:
+    errors = sampler.errors
+    serving = (name for name, its in roles.items() if its[-1].title != UNAVAILABLE)
+    return next((f"{name}: {errors[name]}" for name in serving if name in errors), "")
 
 
 def watch(
     experiment: Experiment,
     application: Application | None,
-    deployment: Deployment,
+    sampler: Sampler,
     faults: Sequence[Fault],
     roles: Callable[[], Roles],
     loads: WorkloadGroup,
@@ -66,7 +79,8 @@ def watch(
     """Observe the run after the faults, until the recovery deadline is well past, or the
     application has recovered or exited.
 
-    Returns the last observation of the application, if there is one and `errors-end` is expected.
+    `sampler` must be running. Returns the last observation of the application, if there is one
+    and `errors-end` is expected.
     """
     bound_s = experiment.bound(errors_end.NAME)
     if bound_s is None:
@@ -80,18 +94,16 @@ def watch(
                 show(now_s, loads.progress)
                 time.sleep(_POLL_S)
         return None
-    sampler = _Sampler(application, deployment, clock)
     timely_bytes, has_settled = application.output_bytes, False
-    with display.load(end_s) as show, closing(sampler.counters):
+    with display.load(end_s) as show:
         while True:
             now_s = clock()
             if now_s < deadline_s:
                 timely_bytes = application.output_bytes
-            sampler.take(roles())
             seen = Observation(
                 settled_s=errors_end.settled_s(roles(), faults, experiment.application.stale_dns_s),
                 samples=sampler.samples,
-                sample_error=sampler.counters.error,
+                sample_error=_sample_error(sampler, roles()),
                 lost_readers=errors_end.lost_readers(roles(), faults),
                 counts_writes=any(command.stored_ids for command in loads.commands),
                 late_output=application.output(timely_bytes) if now_s >= end_s else "",
@@ -102,8 +114,8 @@ def watch(
             if not has_settled and seen.settled_s is not None and seen.settled_s <= now_s:
                 has_settled = True
                 display.log("all instances serve, and the endpoints are current", now_s)
-            is_clear = errors_end.has_clearly_recovered(
-                *loads.commands_so_far(), seen
+            is_clear = errors_end.can_end_early(
+                *loads.commands_so_far(), faults, bound_s, seen
             ) and lost_processes.is_complete(application.processes.snapshots(clock()), fault_s)
             if seen.exit or is_clear or now_s >= end_s:
                 return seen

@@ -42,10 +42,10 @@ from lab.faults_spec import MAX_DURATION_S
 from lab.rehearse_results import Outcome, as_junit, conclusion, outcome_of
 from lab.result import Result, VerdictStatus
 from lab.scenarios import PREFIX, SCENARIOS, NotApplicable, Selection
-from lab.verdicts import APPLICATION_RUNS
+from lab.verdicts import APPLICATION_RUNS, VERIFIED
 from lab.workloads.command import MAX_TIMEOUT_S, STORED_IDS_OPTION
 
-_ON_APPLICATION = (errors_end.NAME, stored_ids.NAME, APPLICATION_RUNS)
+_ON_APPLICATION = (errors_end.NAME, stored_ids.NAME, VERIFIED, APPLICATION_RUNS)
 _Verb = Callable[..., None]
 
 
@@ -72,6 +72,18 @@ def _duration(
         callback=parse,
         help=text,
     )
+
+
+def _without_earlier_results(
+    _context: click.Context, _option: click.Parameter, file: Path | None
+) -> Path | None:
+    """Remove an earlier run's file before anything can fail, or CI would publish it again."""
+    if file and file.is_file():
+        if file.is_symlink():  # such as /dev/stdout, which must stay
+            file.write_bytes(b"")
+        else:
+            file.unlink()
+    return file
 
 
 @click.group(cls=Verbs)
@@ -111,12 +123,20 @@ def main() -> None:
     callback=not_empty,
     help="Run the query of --stored-ids in this database.  [default: that of $DATABASE_URL]",
 )
+@click.option(
+    "--verify",
+    metavar="SHELL-COMMAND",
+    callback=not_empty,
+    help="Run this shell command after each scenario, to test your own invariants. It gets "
+    "$BOREAL_DATABASE_URL. The scenario fails unless it exits with 0 within --stored-timeout.",
+)
 @_duration(
     "stored-timeout",
     stored_writes.DEFAULT_TIMEOUT_S,
     0.1,
     MAX_TIMEOUT_S,
-    "After each scenario, wait this long at most for the application's queues to store the ids.",
+    "After each scenario, wait this long at most for the application's queues to store the ids, "
+    "and again for --verify to succeed.",
 )
 @click.option(
     "--setup",
@@ -200,15 +220,23 @@ def main() -> None:
 @click.option(
     "--junit",
     type=click.Path(path_type=Path, dir_okay=False),
+    is_eager=True,
+    callback=_without_earlier_results,
     help="Also write the results to this file, as JUnit XML.",
 )
-@click.option("--fail-on-warning", is_flag=True, help="Count a scenario with a warning as failed.")
+@click.option(
+    "--fail-on-warning/--no-fail-on-warning",
+    default=True,
+    show_default=True,
+    help="Choose whether a scenario with a warning has failed.",
+)
 def rehearse(
     *,
     command: tuple[str, ...],
     checks: tuple[str, ...],
     stored_query: str | None,
     database: str | None,
+    verify: str | None,
     stored_timeout_s: float,
     setup: str | None,
     scenarios: tuple[str, ...],
@@ -262,6 +290,7 @@ def rehearse(
         STORED_IDS_OPTION: stored_query or "",
         "stored-timeout": f"{stored_timeout_s:.3f}s",
         "database": database or "",
+        "verify": verify or "",
     }
     loads = [
         WorkloadSpec(

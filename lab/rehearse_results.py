@@ -11,6 +11,7 @@ from xml.etree import ElementTree
 from lab import artifacts, stored_ids
 from lab.report.application_errors import frequent_errors
 from lab.result import WARNING, Cause, Recovery, Result, VerdictStatus
+from lab.verdicts import APPLICATION_RUNS
 
 _SHOWN_ERRORS = 2
 _NOT_XML = re.compile("[^\t\n\r -\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
@@ -63,18 +64,21 @@ def outcome_of(
     deciding = next(each for each in result.verdicts if each.holds is holds)
     summary, evidence = deciding.summary, list(deciding.evidence)
     for other in result.verdicts:
-        if other is deciding or other.summary == summary:
+        if other is deciding:
             continue
         is_as_bad = other.holds is holds and holds is not VerdictStatus.PASSED
-        if is_as_bad or other.expectation == stored_ids.NAME:
+        if other.summary != summary and (is_as_bad or other.expectation == stored_ids.NAME):
             evidence.append(other.summary)
         evidence += other.evidence
+    failed = [each for each in result.verdicts if each.holds is VerdictStatus.FAILED]
     warnings = tuple(line for line in evidence if line.startswith(WARNING))
     others_hold = sum(each.holds is not VerdictStatus.PASSED for each in result.verdicts) == 1
     skipped = not recovery.is_tested and others_hold and not is_named
     if warnings and fails_on_warning and (holds is VerdictStatus.PASSED or skipped):
         holds, skipped, summary = VerdictStatus.FAILED, False, f"{summary}, with a warning"
-    if result.holds is VerdictStatus.FAILED:
+    # After an exit its last lines are shown, and the frequent errors would only distract.
+    has_exited = any(x.expectation == APPLICATION_RUNS and x.evidence for x in failed)
+    if failed and not has_exited:
         errors = frequent_errors(result.application_output or "", _SHOWN_ERRORS)
         evidence += (f"{count} in its output: {line}" for line, count in errors)
     return Outcome(

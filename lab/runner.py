@@ -94,6 +94,7 @@ def run(
     dsn = deployment.dsn()
     for check in checks:
         check.dsn, check.state_dir = lambda: dsn, deployment.state_dir
+    recovery_watch.instances_of(deployment).record_locks()
     start = partial(started, experiment.application, deployment.state_dir, checks, display.log)
     with ExitStack() as stack:
         with display.waiting("starting the application ..."):
@@ -145,10 +146,13 @@ def _run(
         injector.until_judged,
         loads,
     ):
-        faults = run_faults(experiment, seed, injector, over, loads, display, clock)
-        seen = recovery_watch.watch(
-            experiment, application, deployment, faults, role_spans, loads, display, clock
-        )
+        sampler = recovery_watch.sampler_of(application, deployment, clock)
+        with sampler.running():  # its sessions would keep a cluster from pausing
+            sampler.await_baseline()
+            faults = run_faults(experiment, seed, injector, over, loads, display, clock)
+            seen = recovery_watch.watch(
+                experiment, application, sampler, faults, role_spans, loads, display, clock
+            )
         whole = recovery_verdict(
             experiment,
             lambda: ", ".join(filter(None, (lacking(), *injector.unfinished()))),
@@ -211,17 +215,20 @@ def _application_verdicts(
     display: Display,
     clock: Clock,
 ) -> dict[str, Verdict]:
-    """Judge `writes-are-stored` and `application-runs`, where they apply, once the clients
-    stopped.
+    """Judge `writes-are-stored`, `verified` and `application-runs`, where they apply, once the
+    clients stopped.
     """
     found = {}
     if counted := [command for command in loads.commands if command.stored_ids]:
         with display.waiting("looking up the stored ids ..."):
             found[stored_ids.NAME] = stored_ids.verdict(counted, loads.history)
+    if verifying := next((command for command in loads.commands if command.verify), None):
+        with display.waiting("running the verifying command ..."):
+            found[verdicts.VERIFIED] = verdicts.verify_verdict(verifying.await_verified())
     if application:
         snapshots = application.processes.snapshots(clock())
         found[verdicts.APPLICATION_RUNS] = lost_processes.with_lost(
-            verdicts.application_verdict(application.exit),
+            verdicts.application_verdict(application.exit, application.output()),
             lost_processes.find_lost(snapshots, errors_end.last_fault_s(faults)),
         )
     return found

@@ -19,6 +19,7 @@ from lab.experiment import (
 )
 from lab.history import Operation
 from lab.rates import between
+from lab.report.application_errors import last_lines
 from lab.result import Fault, Samples, Verdict, VerdictStatus
 from lab.roles import Status
 from lab.server_crashes import Crashes
@@ -26,7 +27,9 @@ from lab.server_crashes import Crashes
 FAULTS_HIT = "faults-hit"
 ENOUGH_HAPPENED = "enough-happened"
 APPLICATION_RUNS = "application-runs"
+VERIFIED = "verified"
 _SHOWN = 5
+_LAST_LINES = 12
 
 
 def judge(
@@ -79,15 +82,27 @@ def _describe_miss(fault: Fault) -> str:
     return f"{which} missed {', '.join(fault.missed)}: not running, not found, or without data"
 
 
-def application_verdict(exit_: str) -> Verdict:
+def verify_verdict(error: str) -> Verdict:
+    """Judge `verified`. `error` is that of the user's verifying command; empty if it succeeded."""
+    return Verdict(
+        expectation=VERIFIED,
+        holds=VerdictStatus.FAILED if error else VerdictStatus.PASSED,
+        summary=f"the verifying command {f'gives {error}' if error else 'succeeded'}",
+    )
+
+
+def application_verdict(exit_: str, output: str = "") -> Verdict:
     """Judge `application-runs`.
 
-    `exit_` says how the application exited, and is empty if it has not.
+    `exit_` says how the application exited, and is empty if it has not. After an exit, the end of
+    its `output` is the evidence.
     """
+    lines = last_lines(output, _LAST_LINES) if exit_ else []
     return Verdict(
         expectation=APPLICATION_RUNS,
         holds=VerdictStatus.FAILED if exit_ else VerdictStatus.PASSED,
         summary=f"the application ended with {exit_}" if exit_ else "it ran until the end",
+        evidence=("its output ends with:", *(f"  {x}" for x in lines)) if lines else (),
     )
 
 

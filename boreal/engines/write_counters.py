@@ -17,6 +17,11 @@ _QUERIES: Final = {
         ('{_NAMES[1]}', current_setting('boreal.client_refusals'))""",
     MYSQL: f"show global status where variable_name in {_NAMES}",
 }
+_ROWS: Final = {
+    POSTGRES: "select 'rows', sum(tup_inserted + tup_updated) from pg_stat_database",
+    MYSQL: """show global status
+        where variable_name in ('Innodb_rows_inserted', 'Innodb_rows_updated')""",
+}
 
 
 def read_write_counters(
@@ -30,3 +35,11 @@ def read_write_counters(
     values = {row[0]: row[1] for row in rows_of(_QUERIES[engine])}
     commits, refusals = (int(values[name]) for name in _NAMES)
     return commits, refusals
+
+
+def read_written_rows(engine: str, rows_of: Callable[[str], Iterable[Sequence[Any]]]) -> int:
+    """Read one server's count of inserted and updated rows, whoever wrote them.
+
+    A busy session of PostgreSQL reports its rows once a second.
+    """
+    return sum(int(row[1]) for row in rows_of(_ROWS[engine]))

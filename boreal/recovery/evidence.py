@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 
+from boreal.engines.session_state import Holding
 from boreal.system.credential_faults import CredentialEvent
 
 
@@ -31,6 +32,8 @@ class Symptoms:
 
     connections: int
     """The number of connections that the application has opened in all."""
+    reader_connections: int = 0
+    """The number of those that it has made to the reader endpoint."""
     stale_sessions: int
     """The number of open sessions that the writer endpoint led to a reader."""
     silent_sessions: int
@@ -54,6 +57,12 @@ class Sample:
     aws_statements: int
     """The number of statements that came through an RDS Proxy or the Data API."""
     symptoms: Symptoms
+    rows: int = 0
+    """The approximate number of rows that writers have inserted or updated."""
+    sessions: frozenset[str] = frozenset()
+    """The writer's present sessions, of all clients."""
+    holdings: frozenset[Holding] = frozenset()
+    """The channels and locks that those sessions have."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,11 +104,22 @@ class Observation:
         """
         return bool(self.symptoms and (self.symptoms.connections or _used_aws(self.samples)))
 
-    @property
-    def missed_the_faults(self) -> bool:
-        """Whether the faults hit only readers on which the application had not opened a session."""
-        used = self.samples[0].symptoms.opened.keys() if self.samples else set()
-        return bool(self.lost_readers) and not used & self.lost_readers
+    def symptoms_at(self, at_s: float) -> Symptoms:
+        """Return the session counts of the last sample until `at_s`, or else of the first one."""
+        return [self.samples[0], *(x for x in self.samples if x.at_s <= at_s)][-1].symptoms
+
+    def had_used_lost_reader(self, fault_s: float) -> bool:
+        """Whether the application had opened a session on one of `lost_readers` by `fault_s`."""
+        return bool(self.symptoms_at(fault_s).opened.keys() & self.lost_readers)
+
+    def has_reconnected_to_read(self, fault_s: float) -> bool:
+        """Whether the application has connected to the reader endpoint, or to one of
+        `lost_readers`, since `fault_s`.
+        """
+        then, now = self.symptoms_at(fault_s), self.samples[-1].symptoms
+        return now.reader_connections > then.reader_connections or any(
+            now.opened.get(name, 0) > then.opened.get(name, 0) for name in self.lost_readers
+        )
 
     @property
     def last_refusal_s(self) -> float:

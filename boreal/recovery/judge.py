@@ -8,11 +8,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, StrEnum, auto
 from statistics import median
 
-from boreal.recovery.evidence import Check, Observation, commits_of_application, refusals
+from boreal.recovery import commit_counts, session_state
+from boreal.recovery.evidence import Check, Observation, Sample, commits_of_application, refusals
 
 OBSERVED_S = 5.0
 """How long the checks go on after the deadline for recovery."""
@@ -26,6 +27,7 @@ _SLOW_FACTOR = 5
 The usual latency is the median before the faults, or the one after the deadline if it is higher.
 """
 _SHOWN = 3
+_COUNT_IDS = "count the stored ids (--stored-ids, or stored_ids in Python)"
 
 
 class VerdictStatus(StrEnum):
@@ -42,6 +44,7 @@ class Defect(Enum):
 
     LATE_ERRORS = auto()
     HANGING_SESSIONS = auto()
+    LOST_SESSION_STATE = auto()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,13 +79,28 @@ class Judgement:
     """Whether the faults could affect the application."""
 
 
-def has_clearly_recovered(
-    operations: Sequence[Check], pending_s: Sequence[float], seen: Observation
+def can_end_early(
+    checks: Sequence[Check], pending_s: Sequence[float], timing: Timing, seen: Observation
 ) -> bool:
-    """Whether the application has recovered so clearly that the run can end early.
+    """Whether the application has recovered so clearly that more time cannot change the verdict.
 
-    `pending_s` has the start times of the operations that are still open.
+    `pending_s` has the start times of the checks that are still open. What is missing may still
+    come, such as a queue's commits or a `LISTEN`, so any doubt keeps the run going.
     """
+    if not _is_quiet(checks, pending_s, seen):
+        return False
+    if seen.lost_readers and not seen.had_used_lost_reader(timing.first_fault_s):
+        return True
+    since_s = _steady_s(checks, timing, seen)
+    return not (
+        _unconfirmed(checks, timing, seen)
+        or _few_commits(checks, seen, since_s)
+        or session_state.find_lost(seen.samples, timing.first_fault_s)
+    )
+
+
+def _is_quiet(operations: Sequence[Check], pending_s: Sequence[float], seen: Observation) -> bool:
+    """Whether enough checks have succeeded, with commits and without a session in doubt."""
     if seen.settled_s is None or not seen.symptoms or seen.sample_error:
         return False
     if seen.symptoms.stale_sessions or seen.symptoms.held_silent_sessions:
@@ -131,17 +149,32 @@ def judge(asked: Sequence[Check], timing: Timing, seen: Observation | None = Non
             defect=Defect.LATE_ERRORS,
             late_errors=[each.error for each in late],
         )
-    is_clear = seen is not None and has_clearly_recovered(asked, (), seen)
+    is_clear = seen is not None and _is_quiet(asked, (), seen)
     if not is_clear and all(each.asked_s < deadline_s for each in asked):
         summary = f"no operation ran {bound_s:g} s after the last fault began"
         return Judgement(VerdictStatus.VOID, summary)
-    since_s = max(_last_error_s(asked), min((seen and seen.settled_s) or deadline_s, deadline_s))
-    if seen and (unconfirmed := _unconfirmed(seen, since_s)):
-        return unconfirmed
     summary, after_s = _recovery(asked, began_s, slow_s, seen)
-    halfway_s = began_s + bound_s / 2
-    warnings = tuple(_warnings(asked, seen, since_s, halfway_s)) if seen else ()
-    return Judgement(VerdictStatus.PASSED, summary, warnings=warnings, after_s=after_s)
+    passed = Judgement(VerdictStatus.PASSED, summary, after_s=after_s)
+    if seen:
+        passed = _unconfirmed(asked, timing, seen) or _with_warnings(passed, asked, timing, seen)
+    return passed
+
+
+def _with_warnings(
+    passed: Judgement, asked: Sequence[Check], timing: Timing, seen: Observation
+) -> Judgement:
+    lost = session_state.find_lost(seen.samples, timing.first_fault_s)
+    return replace(
+        passed,
+        warnings=tuple(_warnings(asked, timing, seen, lost)),
+        defect=Defect.LOST_SESSION_STATE if lost else None,
+    )
+
+
+def _steady_s(checks: Sequence[Check], timing: Timing, seen: Observation) -> float:
+    """The time from which the cluster was settled and no check failed."""
+    deadline_s = timing.deadline_s
+    return max(_last_error_s(checks), min(seen.settled_s or deadline_s, deadline_s))
 
 
 def _last_error_s(operations: Sequence[Check]) -> float:
@@ -176,20 +209,17 @@ def _undecidable(seen: Observation, deadline_s: float, *, is_late: bool) -> str:
     return ""
 
 
-def _unconfirmed(seen: Observation, since_s: float) -> Judgement | None:
-    """Return a failed or void verdict if the cluster's commit counts do not confirm a recovery.
-
-    Returns None if they confirm the checks' successes since `since_s`.
-    """
-    if seen.missed_the_faults:
-        readers = ", ".join(sorted(seen.lost_readers))
-        summary = f"nothing was tested: the application had no session on the reader {readers}"
-        return Judgement(VerdictStatus.VOID, summary, is_tested=False)
+def _unconfirmed(checks: Sequence[Check], timing: Timing, seen: Observation) -> Judgement | None:
+    """Return a failed or void verdict unless the cluster confirms the checks' successes."""
+    if seen.lost_readers:
+        return _unconfirmed_reads(seen, timing.first_fault_s)
     if seen.sample_error:
         summary = f"the commits could not be counted on {seen.sample_error}"
         return Judgement(VerdictStatus.VOID, summary)
-    if seen.lost_readers or commits_of_application(seen.since(since_s)):
-        return None
+    since_s = _steady_s(checks, timing, seen)
+    if commits_of_application(seen.since(since_s)):
+        why = _why_counts_cannot_tell(checks, seen, since_s)
+        return Judgement(VerdictStatus.VOID, f"{why}; {_COUNT_IDS}") if why else None
     summary = "the checks succeed, but the cluster has committed nothing for the application"
     if seen.symptoms and seen.symptoms.held_silent_sessions:
         return Judgement(VerdictStatus.FAILED, summary, defect=Defect.HANGING_SESSIONS)
@@ -197,31 +227,70 @@ def _unconfirmed(seen: Observation, since_s: float) -> Judgement | None:
     return Judgement(VerdictStatus.VOID, f"{summary} since the fault; {advice}")
 
 
+def _unconfirmed_reads(seen: Observation, fault_s: float) -> Judgement | None:
+    readers = ", ".join(sorted(seen.lost_readers))
+    if not seen.had_used_lost_reader(fault_s):
+        summary = f"nothing was tested: the application had no session on the reader {readers}"
+        return Judgement(VerdictStatus.VOID, summary, is_tested=False)
+    if seen.has_reconnected_to_read(fault_s):
+        return None
+    return Judgement(
+        VerdictStatus.VOID,
+        f"the application has used the reader {readers}, and has not connected again to read since "
+        "its loss; add a check that reads, and that fails when the read does",
+    )
+
+
+def _why_counts_cannot_tell(checks: Sequence[Check], seen: Observation, since_s: float) -> str:
+    if seen.counts_writes:
+        return ""
+    if few := _few_commits(checks, seen, since_s):
+        samples = seen.since(since_s)
+        rows = samples[-1].rows - samples[0].rows
+        is_batched = 2 * rows >= _successes(checks, samples)
+        return f"{few}, which may be batches, since they wrote {rows} rows" if is_batched else ""
+    if backlog := commit_counts.unwritten_backlog(checks, seen.samples):
+        return (
+            f"{backlog.checks} checks succeeded while the cluster committed nothing, and about "
+            f"{backlog.unwritten} of them got no commit later: they are lost, or were batched"
+        )
+    return ""
+
+
+def _few_commits(checks: Sequence[Check], seen: Observation, since_s: float) -> str:
+    """Describe the counts since `since_s` if there are under half as many commits as checks."""
+    if seen.counts_writes or seen.lost_readers or not (samples := seen.since(since_s)):
+        return ""
+    commits, count = commits_of_application(samples), _successes(checks, samples)
+    if 2 * commits >= count:
+        return ""
+    return f"the cluster committed only {commits} transactions during the last {count} checks"
+
+
+def _successes(checks: Sequence[Check], samples: Sequence[Sample]) -> int:
+    return commit_counts.successes(checks, samples[0].at_s, samples[-1].at_s)
+
+
 def _warnings(
-    asked: Sequence[Check], seen: Observation, since_s: float, halfway_s: float
+    checks: Sequence[Check], timing: Timing, seen: Observation, lost: Sequence[str]
 ) -> Iterator[str]:
+    if lost:
+        names = ", ".join(lost[:_SHOWN]) + ", ..." * (len(lost) > _SHOWN)
+        yield f"a session had this before the fault, and none has taken it again: {names}"
     if seen.symptoms and seen.symptoms.stale_sessions:
         yield (
             f"sessions to the writer endpoint that are still open on a reader: "
             f"{seen.symptoms.stale_sessions}. A write through one fails; make sure that the "
             "command writes"
         )
-    held = max((each.symptoms.held_silent_sessions for each in seen.since(halfway_s)), default=0)
-    if held:
+    late = seen.since(timing.last_fault_s + timing.within_s / 2)
+    if held := max((each.symptoms.held_silent_sessions for each in late), default=0):
         yield (
             "sessions of the lost writer that the application still had open after half of the "
             f"allowed time: {held}. A request on one hangs; give the connections a socket timeout"
         )
-    if seen.counts_writes or seen.lost_readers or not (samples := seen.since(since_s)):
-        return
-    began_s, ended_s = samples[0].at_s, samples[-1].at_s
-    checks = Counter(x.name for x in asked if began_s <= x.asked_s and x.ended_s <= ended_s)
-    # Of several commands, only one needs to write.
-    if 2 * (commits := commits_of_application(samples)) < min(checks.values(), default=0):
-        yield (
-            f"the cluster committed only {commits} transactions during the last "
-            f"{checks.total()} checks. Count the stored ids, to see whether writes are lost"
-        )
+    if few := _few_commits(checks, seen, _steady_s(checks, timing, seen)):
+        yield f"{few}. If not every check needs a commit of its own, {_COUNT_IDS}"
 
 
 def _recovery(

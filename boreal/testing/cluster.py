@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import time
 import warnings
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
@@ -28,15 +29,18 @@ from boreal.operations import (
     pausing,
     rehearsal,
 )
+from boreal.operations.aws_traffic import statements_through_aws
 from boreal.operations.regions import links
 from boreal.operations.reporter import Silent
 from boreal.operations.up_options import UpOptions
+from boreal.recovery.endpoint_metrics import scrape, symptoms_of
+from boreal.recovery.sampler import Sampler
 from boreal.system.credential_faults import DEFAULT_GAP_S, MAX_GAP_S
 from boreal.testing.aws import AwsApi, start_api
 from boreal.testing.entries import create_clone
+from boreal.testing.instance_sessions import instances_of
 from boreal.testing.rehearsal import Rehearsal
 from boreal.testing.workspace import Workspace
-from boreal.testing.write_counters import read_counters
 
 
 class Cluster:
@@ -253,14 +257,29 @@ class Cluster:
         """
         if not stale_dns_s >= 0:
             raise BadUsage("stale_dns_s must be 0 or more")
+        (metrics_port,) = free_ports(1)
         behaviour = rehearsal.Rehearsal(
-            stale_dns_s=stale_dns_s, silent=silent, reader_lag_s=reader_lag_s, addresses=True
+            stale_dns_s=stale_dns_s,
+            silent=silent,
+            reader_lag_s=reader_lag_s,
+            addresses=True,
+            metrics_port=metrics_port,
         )
+
+        def new_sampler() -> Sampler:
+            return Sampler(
+                instances_of(self._config()),
+                lambda: symptoms_of(scrape(metrics_port)),
+                time.monotonic,
+                lambda: statements_through_aws(self.data_dir),
+            )
+
+        instances_of(self._config()).record_locks()
         with rehearsal.private_endpoints(self._config(), behaviour) as endpoints:
             yield Rehearsal(
                 dsn=endpoints.url,
                 reader_dsn=endpoints.reader_url,
-                _read_counters=lambda: read_counters(self._config()),
+                _new_sampler=new_sampler,
             )
 
     def clone(self) -> AbstractContextManager[str]:

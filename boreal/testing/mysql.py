@@ -16,6 +16,7 @@ from pymysql.constants import ER
 
 from boreal.engines.mysql.privileges import INTERNAL_ACCOUNTS
 from boreal.engines.mysql.tool_comment import TOOL_COMMENT
+from boreal.engines.session_state import RECORD_MYSQL_LOCKS
 from boreal.errors import BadUsage
 from boreal.migration.mysql.definition_reader import Definition, DefinitionReader
 from boreal.migration.mysql.dump import identifier
@@ -30,15 +31,6 @@ copy, and so need the zone in which the template's probably were.
 """
 _STORED_COLUMNS: Final = """SELECT column_name FROM information_schema.columns
     WHERE table_schema = %s AND table_name = %s AND generation_expression = ''"""
-_RECORD_LOCKS: Final = (
-    f"""{TOOL_COMMENT} UPDATE performance_schema.setup_instruments SET enabled = 'YES'
-    WHERE name = 'wait/lock/metadata/sql/mdl'""",
-    f"""{TOOL_COMMENT} UPDATE performance_schema.setup_consumers SET enabled = 'YES'
-    WHERE name = 'global_instrumentation'""",
-)
-"""The statements that make the Performance Schema record metadata locks. Nothing else shows which
-tables a transaction has read; locks from before stay unknown.
-"""
 _SESSIONS: Final = f"""{TOOL_COMMENT} SELECT id FROM information_schema.processlist
     WHERE id <> CONNECTION_ID() AND user NOT IN %s AND (db = %s OR id IN (
         SELECT processlist_id FROM performance_schema.metadata_locks
@@ -53,7 +45,7 @@ class MysqlTemplate:
     def __init__(self, dsn: str) -> None:
         self._url = urlsplit(dsn)
         self._session = self._connect()
-        for statement in _RECORD_LOCKS:
+        for statement in RECORD_MYSQL_LOCKS:  # they show which tables a transaction has read
             self._session.rows(statement)
 
     def create(self) -> None:

@@ -6,20 +6,18 @@ from __future__ import annotations
 
 import threading
 import time
+import warnings
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final, Self
 
 from boreal.errors import BadUsage
 from boreal.operations.stored_writes import DEFAULT_TIMEOUT_S, await_stored, compare, new_ids
-from boreal.testing.write_counters import Counters, missing_evidence
+from boreal.recovery import judge
+from boreal.recovery.evidence import Check, Observation
+from boreal.recovery.sampler import Sampler
 
 _PAUSE_S: Final = 0.1
-_QUIET_S: Final = 3.0
-_QUIET_CALLS: Final = 20
-"""How many calls of the test's `check` function must succeed, over at least `_QUIET_S`, for a
-client to count as recovered, as in `boreal rehearse`.
-"""
 _OVERDUE_S: Final = 5.0
 """The duration from which a call counts as hung, once the allowed recovery time is over."""
 _STOP_S: Final = 1.0
@@ -35,10 +33,8 @@ class Rehearsal:
 
     dsn: str = field(repr=False)
     reader_dsn: str = field(repr=False)
-    _read_counters: Callable[[], Counters] | None = field(default=None, repr=False)
-    """A function that reads the servers' write counters. It is None if no cluster made this object;
-    the check's result is then the only evidence.
-    """
+    _new_sampler: Callable[[], Sampler] | None = field(default=None, repr=False)
+    """A function that builds a sampler of the cluster, on the clock `time.monotonic`."""
 
     def assert_recovers(
         self,
@@ -49,13 +45,14 @@ class Rehearsal:
         clients: int = 4,
         stored_ids: Callable[[], Iterable[object]] | None = None,
         stored_within_s: float = DEFAULT_TIMEOUT_S,
+        fail_on_warning: bool = True,
     ) -> float:
         """Assert that a client recovers from a fault: call `fault` once, while `clients` threads
         keep calling `check`.
 
         `check` must write to the database, and raise an exception if it cannot. Returns the seconds
-        from the fault's start to the last failure. Raises AssertionError if after `within_s` a call
-        still fails or hangs, the cluster commits nothing, or an instance still refuses writes.
+        from the fault's start to the last failure or delay. Raises AssertionError unless `boreal
+        rehearse` would pass the client; without `fail_on_warning`, its warnings become Python's.
 
         With `stored_ids`, which returns the ids that are in the database, each call of `check` gets
         a new id to store, a string of digits. Raises AssertionError if after `stored_within_s` the
@@ -67,30 +64,47 @@ class Rehearsal:
             raise BadUsage("a rehearsal needs at least one client")
         if not stored_within_s >= 0:
             raise BadUsage("stored_within_s must be 0 or more")
-        writes = _Writes(check)
+        if self._new_sampler is None:
+            raise BadUsage("only a rehearsal of `Cluster.rehearsal` can judge a recovery")
+        writes, sampler = _Writes(check), self._new_sampler()
         call = check if stored_ids is None else writes.attempt
         call()
-        with _Clients(call, clients) as running:
+        with sampler.running(), _Clients(call, clients) as running:
+            sampler.await_baseline()
             began_s = time.monotonic()
             fault()
-            self._await_recovery(running, began_s + within_s)
-            recovered_after_s = max(running.failed_s - began_s, 0.0)
+            timing = judge.Timing(first_fault_s=began_s, last_fault_s=began_s, within_s=within_s)
+            seen = Observation(settled_s=time.monotonic(), counts_writes=stored_ids is not None)
+            found = _await_judgement(running, sampler, timing, seen)
+        lines = (found.summary, *found.evidence, *found.warnings)
+        if found.after_s is None or (found.warnings and fail_on_warning):
+            cause = running.last_error if found.late_errors else None
+            raise AssertionError("; ".join(lines) + ". See docs/rehearse.md#results") from cause
+        for warning in found.warnings:
+            warnings.warn(warning, stacklevel=2)
         if stored_ids is not None:
             writes.assert_stored_once(stored_ids, stored_within_s)
-        return recovered_after_s
+        return found.after_s
 
-    def _await_recovery(self, running: _Clients, deadline_s: float) -> None:
-        """Wait for a period in which the calls succeed, and the servers' counters confirm that."""
-        read = self._read_counters
-        while True:
-            before = read() if read else {}
-            since_s = time.monotonic()
-            while not running.have_recovered(since_s, deadline_s):
-                time.sleep(_PAUSE_S)
-            if not read or not (why := missing_evidence(before, read())):
-                return
-            if since_s > deadline_s:
-                raise AssertionError(why)
+
+def _await_judgement(
+    running: _Clients, sampler: Sampler, timing: judge.Timing, seen: Observation
+) -> judge.Judgement:
+    """Judge the recovery once it is clear, or once the deadline is well past."""
+    while True:
+        seen, now_s = replace(seen, samples=sampler.samples), time.monotonic()
+        checks, pending_s = running.so_far()
+        if judge.can_end_early(checks, pending_s, timing, seen):
+            return judge.judge(checks, timing, seen)
+        if now_s >= timing.deadline_s + judge.OBSERVED_S:
+            hung = "a call has hung; give the connections a socket timeout"
+            checks += (
+                Check(name="", asked_s=asked_s, ended_s=now_s, succeeded=False, error=hung)
+                for asked_s in pending_s
+                if now_s - asked_s >= _OVERDUE_S
+            )
+            return judge.judge(checks, timing, seen)
+        time.sleep(_PAUSE_S)
 
 
 class _Writes:
@@ -138,10 +152,8 @@ class _Clients:
 
     def __init__(self, check: Callable[[], object], count: int) -> None:
         self._check = check
-        self.failed_s = 0.0
-        self._error: BaseException | None = None
-        self._succeeded_s: list[float] = []
-        """The monotonic time at which each successful call began."""
+        self.last_error: BaseException | None = None
+        self._ended: list[Check] = []
         self._pending_s: dict[int, float] = {}
         self._lock = threading.Lock()
         self._stopping = threading.Event()
@@ -160,28 +172,10 @@ class _Clients:
         for thread in self._threads:
             thread.join(max(deadline_s - time.monotonic(), 0.0))
 
-    def have_recovered(self, since_s: float, deadline_s: float) -> bool:
-        """Whether enough calls have succeeded since `since_s`, without a failure, to show a
-        recovery.
-
-        Raises AssertionError if a call fails or hangs after `deadline_s`.
-        """
+    def so_far(self) -> tuple[list[Check], list[float]]:
+        """The calls that have ended, and the times at which the pending ones began."""
         with self._lock:
-            now_s = time.monotonic()
-            oldest_s = min(self._pending_s.values(), default=now_s)
-            if self.failed_s > deadline_s:
-                raise AssertionError(
-                    f"the check still fails after the allowed time: {self._error!r}. "
-                    "See docs/connection-pools.md"
-                ) from self._error
-            if now_s > deadline_s and now_s - oldest_s > _OVERDUE_S:
-                raise AssertionError(
-                    f"a check has hung for {now_s - oldest_s:.0f} s. Give the connections a socket "
-                    "timeout; see docs/connection-pools.md#sessions-hang"
-                )
-            since_s = max(since_s, self.failed_s)
-            quiet_s = [each for each in self._succeeded_s if since_s <= each < oldest_s]
-        return len(quiet_s) >= _QUIET_CALLS and max(quiet_s) - since_s >= _QUIET_S
+            return list(self._ended), list(self._pending_s.values())
 
     def _run(self, index: int) -> None:
         while not self._stopping.is_set():
@@ -194,8 +188,14 @@ class _Clients:
                 error = raised
             with self._lock:
                 del self._pending_s[index]
-                if error is None:
-                    self._succeeded_s.append(began_s)
-                else:
-                    self.failed_s, self._error = time.monotonic(), error
+                self.last_error = self.last_error if error is None else error
+                self._ended.append(
+                    Check(
+                        name="",
+                        asked_s=began_s,
+                        ended_s=time.monotonic(),
+                        succeeded=error is None,
+                        error="" if error is None else repr(error),
+                    )
+                )
             self._stopping.wait(_PAUSE_S)

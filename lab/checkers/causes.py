@@ -38,6 +38,16 @@ SESSIONS_HANG = Cause(
     ),
     manual="docs/connection-pools.md#sessions-hang",
 )
+SESSION_STATE_IS_LOST = Cause(
+    title="a channel or lock is not taken again",
+    remedy="LISTEN, advisory locks and GET_LOCK end with their session, and no later statement of "
+    "another session fails for that. Watch that session, and repeat them on a new one.",
+    settings=(
+        "a listener: reconnect to the writer, LISTEN, and then reload what you may have missed",
+        "a lock's holder: query its session at intervals; after an error, stop and lock again",
+    ),
+    manual="docs/rehearse.md#channels-and-locks",
+)
 WRAPPER_MISSES_THE_WRITER = Cause(
     title="AWS's Python wrapper misses the new writer",
     remedy="Its default plugin, failover_v2, does not replace its monitor's connection when a "

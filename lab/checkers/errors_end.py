@@ -7,7 +7,7 @@ from itertools import pairwise
 
 from boreal.recovery import judge as recovery
 from boreal.recovery.evidence import Check, Observation
-from lab.checkers.causes import SESSIONS_HANG, likely_cause
+from lab.checkers.causes import SESSION_STATE_IS_LOST, SESSIONS_HANG, likely_cause
 from lab.history import Operation, Outcome
 from lab.result import WARNING, Fault, Recovery, Span, Verdict
 from lab.roles import UNAVAILABLE, WRITER
@@ -15,7 +15,10 @@ from lab.roles import UNAVAILABLE, WRITER
 NAME = "errors-end"
 _AWAY_S = 30.0
 """How long the writer endpoint of `boreal exec` keeps pointing at a former writer that is down."""
-_CAUSES = {recovery.Defect.HANGING_SESSIONS: SESSIONS_HANG}
+_CAUSES = {
+    recovery.Defect.HANGING_SESSIONS: SESSIONS_HANG,
+    recovery.Defect.LOST_SESSION_STATE: SESSION_STATE_IS_LOST,
+}
 
 
 def stale_spans(roles: Mapping[str, Sequence[Span]], stale_dns_s: float) -> list[Span]:
@@ -68,11 +71,15 @@ def lost_readers(roles: Mapping[str, Sequence[Span]], faults: Sequence[Fault]) -
     return hit if is_undisturbed and hit <= readers else frozenset()
 
 
-def has_clearly_recovered(
-    operations: Sequence[Operation], pending_s: Sequence[float], seen: Observation
+def can_end_early(
+    operations: Sequence[Operation],
+    pending_s: Sequence[float],
+    faults: Sequence[Fault],
+    bound_s: float,
+    seen: Observation,
 ) -> bool:
-    """Whether the run can end early. `pending_s` has the start times of the open operations."""
-    return recovery.has_clearly_recovered(_checks(operations), pending_s, seen)
+    """Whether more time cannot change the verdict. `pending_s` has the open operations' starts."""
+    return recovery.can_end_early(_checks(operations), pending_s, _timing(faults, bound_s), seen)
 
 
 def judge(

@@ -1,22 +1,26 @@
 """Finds an application's processes that ended during an experiment and were not replaced. Pure.
 
 A worker can die while the web server goes on answering. A process counts as replaced if another of
-its kind runs, so a recycled worker and one that its supervisor restarts are not lost.
+its kind runs, so a recycled worker and one that its supervisor restarts are not lost. Neither is a
+job that has ended with 0, or a worker that its pool has ended with SIGTERM.
 """
 
 from __future__ import annotations
 
 import re
+import signal
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from lab.process_group import describe_exit
 from lab.result import WARNING, Verdict, VerdictStatus
 
 LASTING_S = 1.0
 """How long a process must have run before the faults to be expected to survive them."""
 _ABSENT_S = 3.0
 """How long a process must be absent, with no replacement of its kind, to count as lost."""
+_INTENDED_EXITS = frozenset({0, -signal.SIGTERM})
 _SHOWN = 5
 _SHOWN_CHARACTERS = 200
 
@@ -29,6 +33,8 @@ class ProcessInfo:
     command: str
     is_connected: bool
     """Whether the process was ever seen with a connection to the database's endpoints."""
+    exit_code: int | None = None
+    """The code with which the process has ended since, if that is known."""
 
     @property
     def kind(self) -> str:
@@ -66,11 +72,19 @@ def find_lost(snapshots: Sequence[Snapshot], fault_s: float) -> list[LostProcess
         present |= Counter(kinds.get(each.pid, each.kind) for each in snapshot.processes)
     lacking = Counter(kinds.values()) - present
     running = {process.pid for snapshot in snapshots[-1:] for process in snapshot.processes}
+    connected = {process.kind for process in expected if process.is_connected}
+    ended: dict[int, ProcessInfo] = {}  # the latest first, since it says why none like it is left
+    for snapshot in reversed(snapshots):
+        for process in snapshot.processes:
+            if process.pid not in running:
+                ended.setdefault(process.pid, process)
     lost = []
-    for process in sorted(expected, key=lambda each: not each.is_connected):
-        if process.pid not in running and lacking[process.kind]:
-            lacking[process.kind] -= 1
-            lost.append(LostProcess(process=process, was_the_last=not present[process.kind]))
+    for process in ended.values():
+        if lacking[kind := kinds.get(process.pid, process.kind)]:
+            lacking[kind] -= 1
+            if process.exit_code not in _INTENDED_EXITS:
+                named = replace(process, is_connected=process.is_connected or kind in connected)
+                lost.append(LostProcess(process=named, was_the_last=not present[kind]))
     return lost
 
 
@@ -115,4 +129,6 @@ def _expected(before: Sequence[Snapshot]) -> list[ProcessInfo]:
 
 
 def _name(lost: LostProcess) -> str:
-    return f"`{lost.process.command[:_SHOWN_CHARACTERS]}`, pid {lost.process.pid}"
+    process = lost.process
+    how = "" if process.exit_code is None else f", {describe_exit(process.exit_code)}"
+    return f"`{process.command[:_SHOWN_CHARACTERS]}`, pid {process.pid}{how}"

@@ -24,8 +24,25 @@ def frequent_errors(output: str, most: int) -> list[tuple[str, int]]:
     counts, firsts = Counter[str](), dict[str, str]()
     for whole in output.splitlines():
         line = _COLOUR.sub("", whole[:_MAX_CHARACTERS])
-        if _ERROR.search(line) and not _CONTINUATION.match(line):
+        if _is_error(line):
             kind = _VARYING.sub("", line)
             counts[kind] += 1
             firsts.setdefault(kind, line)
     return [(firsts[kind], count) for kind, count in counts.most_common(most)]
+
+
+def last_lines(output: str, most: int) -> list[str]:
+    """The last lines that are not blank.
+
+    The last error comes first if a long stack trace has pushed it out of them.
+    """
+    cleaned = (_COLOUR.sub("", line)[:_MAX_CHARACTERS].rstrip() for line in output.splitlines())
+    lines = list(filter(None, cleaned))
+    errors = [index for index, line in enumerate(lines) if _is_error(line)]
+    if errors and errors[-1] < len(lines) - most:
+        return [lines[errors[-1]], "...", *lines[-most:]]
+    return lines[-most:]
+
+
+def _is_error(line: str) -> bool:
+    return bool(_ERROR.search(line)) and not _CONTINUATION.match(line)

@@ -11,12 +11,11 @@ from boreal.engines import MYSQL, POSTGRES
 from boreal.errors import ProcessFailed
 from lab.sessions.mysql import MysqlSession
 from lab.sessions.postgres import PostgresSession
-from lab.sessions.session import Session, SqlError, WriteCounters
+from lab.sessions.session import Session, SqlError
 
 __all__ = [
     "Session",
     "SqlError",
-    "WriteCounters",
     "connect",
     "engine_of",
     "once_applied",

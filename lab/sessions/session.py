@@ -4,10 +4,7 @@ from __future__ import annotations
 
 import time
 from abc import ABC, abstractmethod
-from typing import Any, ClassVar, NamedTuple
-
-from boreal.engines.write_counters import read_write_counters
-from boreal.errors import Failed
+from typing import Any, ClassVar
 
 CONNECT_TIMEOUT_S = 30.0
 """The limit for a connection attempt, however long the session's statements may take."""
@@ -28,15 +25,6 @@ class SqlError(Exception):
     def rolled_back(self) -> bool:
         """Whether the server rolled the transaction back, and the session stays usable."""
         return self.sqlstate.startswith(ROLLED_BACK)
-
-
-class WriteCounters(NamedTuple):
-    """Counters of one database server. They only grow, but may start again when it restarts."""
-
-    commits: int
-    """The number of clients' transactions that wrote something and committed on this server."""
-    refusals: int
-    """The number of clients' statements that failed because this server is read-only."""
 
 
 class Session(ABC):
@@ -117,13 +105,6 @@ class Session(ABC):
         """Raise SqlError unless the instance shows all commits that `mark` covers."""
         if not self.has_applied(mark):
             raise SqlError(f"{self.instance()} has not applied the commits up to {mark}")
-
-    def write_counters(self) -> WriteCounters:
-        """Read this instance's counts of commits and refused writes, without committing a write."""
-        try:
-            return WriteCounters(*read_write_counters(self.ENGINE, self.run))
-        except Failed as error:
-            raise SqlError(error.message) from error
 
     def has_topology_monitor(self) -> bool:
         """Whether another session is seen to poll the list of instances, as AWS's drivers do."""

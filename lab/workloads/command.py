@@ -5,6 +5,7 @@ from __future__ import annotations
 import subprocess
 import tempfile
 import threading
+import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -26,6 +27,7 @@ ID_VARIABLE = "BOREAL_CHECK_ID"
 URL_VARIABLE = "BOREAL_DATABASE_URL"
 STORED_IDS_OPTION = "stored-ids"
 _ERROR_BYTES = 300
+_VERIFY_PAUSE_S = 1.0
 
 
 class Command(Workload):
@@ -38,6 +40,7 @@ class Command(Workload):
             STORED_IDS_OPTION: "",
             "stored-timeout": f"{DEFAULT_TIMEOUT_S:g}s",
             "database": "",
+            "verify": "",
         }
     )
 
@@ -60,6 +63,8 @@ class Command(Workload):
         self.stored_timeout_s = self._seconds("stored-timeout")
         self.database: str = self.options["database"]
         """The database in which the `stored_ids` query runs; empty for the cluster's default."""
+        self.verify: str = self.options["verify"].strip()
+        """The shell command that must succeed after the run; empty if there is none."""
         self.ids = new_ids()
 
     def _seconds(self, option: str) -> float:
@@ -79,15 +84,30 @@ class Command(Workload):
 
         `check_id` is the id that the command gets in its environment; by default a new one.
         """
-        variables = {ID_VARIABLE: check_id or next(self.ids), URL_VARIABLE: self.dsn()}
+        return self._error_of(self.run, self.timeout_s, {ID_VARIABLE: check_id or next(self.ids)})
+
+    def await_verified(self) -> str:
+        """Run `verify` until it succeeds or `stored_timeout_s` is over, and return its last error.
+
+        It is repeated because the application's queues may still be working.
+        """
+        deadline_s = time.monotonic() + self.stored_timeout_s
+        while True:
+            error = self._error_of(self.verify, MAX_TIMEOUT_S, {})
+            if not error or time.monotonic() >= deadline_s:
+                return error
+            time.sleep(_VERIFY_PAUSE_S)
+
+    def _error_of(self, command: str, timeout_s: float, given: Mapping[str, str]) -> str:
+        variables = {**given, URL_VARIABLE: self.dsn()}
         with (
             tempfile.TemporaryFile() as output,
-            ProcessGroup((*SHELL, self.run), output, variables) as group,
+            ProcessGroup((*SHELL, command), output, variables) as group,
         ):
             try:
-                code = group.process.wait(self.timeout_s)
+                code = group.process.wait(timeout_s)
             except subprocess.TimeoutExpired:
-                return f"no answer in {self.timeout_s:g} s"
+                return f"no answer in {timeout_s:g} s"
             if not code:
                 return ""
             redactor = Redactor(dsn=variables[URL_VARIABLE], state_dir=self.state_dir)

@@ -8,7 +8,7 @@ import json
 import psycopg
 import pytest
 
-from lab.aws_traffic import statements_through_aws
+from boreal.operations.aws_traffic import statements_through_aws
 from tests.e2e.zero_etl.command import rows, run
 from tests.released.json_fields import check_fields
 from tests.support.aws_account import Account

@@ -20,6 +20,8 @@ class Gate:
     def __init__(self, host: str, port: int, members: Callable[[], Selection]) -> None:
         """Bind the address, without listening yet. Raises BadUsage if it is not available."""
         self.members = members
+        self.accepted = 0
+        """The number of connections that the socket has accepted."""
         self._listening = asyncio.Event()
         self._socket = socket.socket()
         self._socket.setblocking(False)
@@ -30,7 +32,7 @@ class Gate:
         except OSError as error:
             self.close()
             raise BadUsage(f"cannot listen on {host}:{port}: {error.strerror}") from error
-        self.listener = Listener(self._socket, Endpoint.INSTANCE, members, self._listening)
+        self.listener = Listener(self._socket, Endpoint.INSTANCE, self._accept, self._listening)
 
     def set_listening(self, *, listening: bool) -> None:
         """Start or stop accepting connections."""
@@ -46,6 +48,11 @@ class Gate:
     def close(self) -> None:
         """Close the socket, which releases its address."""
         self._socket.close()
+
+    def _accept(self) -> Selection:
+        """The router asks for the members once for each connection."""
+        self.accepted += 1
+        return self.members()
 
     def _allow_reuse(self, *, allowed: bool) -> None:
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, allowed)

@@ -130,6 +130,12 @@ class RehearsalEndpoints:
             self._router.tracked.at_writer,
         )
         yield counters(
+            "boreal_endpoint_reader_connections_total",
+            "Connections to the reader endpoint, wherever it led them.",
+            (),
+            [((), sum(gate.accepted for gate in self._gates if gate.members == self._reader))],
+        )
+        yield counters(
             "boreal_endpoint_instance_sessions_total",
             "Sessions that were opened on each instance.",
             ("instance_name",),

@@ -121,8 +121,8 @@ def test_a_pool_is_judged_within_a_test():
         assert rehearsal.assert_recovers(careful.write, cluster.fail_over, within_s=120) > 0
         with pytest.raises(AssertionError, match="read-only transaction"):
             rehearsal.assert_recovers(naive.write, cluster.fail_over, within_s=20)
-        with pytest.raises(AssertionError, match="still refuses writes"):
-            rehearsal.assert_recovers(partial(_hiding_errors, naive), lambda: None, within_s=0)
+        with pytest.raises(AssertionError, match="readers have refused"):
+            rehearsal.assert_recovers(partial(_hiding_errors, naive), lambda: None, within_s=2)
         with pytest.raises(AssertionError, match="committed nothing"):
             rehearsal.assert_recovers(lambda: None, lambda: None, within_s=0)
         careful.close()

@@ -13,7 +13,10 @@ import pymysql
 import pytest
 
 from boreal.engines import MYSQL, POSTGRES
-from boreal.testing.write_counters import read_counters
+from boreal.engines.write_counters import read_write_counters
+from boreal.recovery.evidence import Symptoms
+from boreal.recovery.sampler import Sampler
+from boreal.testing.instance_sessions import instances_of
 from compute_node.config import MASTER
 from lab.sessions import SqlError, connect
 from tests.support.ports import free_ports
@@ -24,17 +27,21 @@ from tests.support.waiting import TIMEOUT_S
 NOTHING, COMMIT, REFUSAL = (0, 0), (1, 0), (0, 1)
 
 
+def _counters(session):
+    return read_write_counters(session.ENGINE, session.run)
+
+
 def _counted(session, statement, *, fails=False):
     """How much the statement adds to the counters."""
-    before = session.write_counters()
+    before = _counters(session)
     if fails:
         with pytest.raises(SqlError):
             session.run(statement)
         session.rollback()
     else:
         session.run(statement)
-    after = session.write_counters()
-    return after.commits - before.commits, after.refusals - before.refusals
+    after = _counters(session)
+    return after[0] - before[0], after[1] - before[1]
 
 
 @contextmanager
@@ -45,7 +52,14 @@ def _session(engine, dsn):
         scheme = dsn.partition(":")[0]
         dsns = {"db-1": dsn, "db-2": f"{scheme}://nobody@127.0.0.1:{free_ports(1)[0]}/none"}
         cluster = SimpleNamespace(engine=engine, instance_names=dsns, instance_dsn=dsns.get)
-        assert read_counters(cluster) == {"db-1": session.write_counters()}
+        symptoms = Symptoms(connections=0, stale_sessions=0, silent_sessions=0)
+        sampler = Sampler(instances_of(cluster), lambda: symptoms, float)
+        with sampler.running():
+            first = sampler.samples[0]
+        assert ((first.commits, first.refusals), [*sampler.errors]) == (
+            _counters(session),
+            ["db-2"],
+        )
 
 
 def _check_writer(session):
@@ -76,9 +90,9 @@ def test_postgres_counts_whatever_it_logs():
         dsn = f"postgresql://{MASTER}@/postgres?host={server.socket_directory}"
         with _session(POSTGRES, dsn) as session, server.connect() as agent:
             _check_writer(session)
-            before = session.write_counters()
+            before = _counters(session)
             agent.execute("create table own (n int)")
-            assert session.write_counters() == before
+            assert _counters(session) == before
         server.stop()
         (server.data / "standby.signal").touch()
         server.engine.account.own(server.data / "standby.signal")
@@ -86,7 +100,7 @@ def test_postgres_counts_whatever_it_logs():
         with _session(POSTGRES, dsn) as session, server.connect() as agent:
             with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
                 agent.execute("insert into own values (1)")
-            assert session.write_counters() == NOTHING
+            assert _counters(session) == NOTHING
             _check_reader(session)
             assert _counted(session, "begin isolation level serializable", fails=True) == REFUSAL
             assert _counted(session, "select count(*) from t for update", fails=True) == NOTHING
@@ -98,7 +112,7 @@ def test_mysql_counts():
         with server.admin() as agent:
             run(agent, f"alter user {MASTER} identified by 'plain'")
         with _session(MYSQL, dsn) as session:
-            assert session.write_counters() == NOTHING
+            assert _counters(session) == NOTHING
             _check_writer(session)
             session.run("create procedure p() begin delete from t limit 1; delete from t; end")
             assert _counted(session, "call p()") == (2, 0)
@@ -108,7 +122,7 @@ def test_mysql_counts():
             with pytest.raises(pymysql.OperationalError, match="read-only"):
                 run(agent, "insert into boreal.t values (9)")
             run(agent, "do 0")  # a refusal is counted after its reply
-            assert session.write_counters() == NOTHING
+            assert _counters(session) == NOTHING
             _check_reader(session)
             for write in ("call p()", "prepare s from 'delete from t'; execute s", "xa start 'x'"):
                 assert _counted(session, write, fails=True) == REFUSAL, write

@@ -7,6 +7,12 @@
 | `careful` | writes through a new connection to a writer, and then answers |
 | `no-timeout` | the same, but it waits for the database for ever |
 | `answers-first` | answers, and then writes through one connection that it keeps while it is open |
+| `drops` | the same, but it reconnects after any error, and forgets that write |
+| `queues` | answers, and a thread retries each write until it is stored |
+| `locks-once` | as `careful`, with a session that takes a lock, and on PostgreSQL listens, once |
+| `locks-again` | the same, but it does so again on a new session, three seconds after an error |
+| `reads-once` | as `careful`, and reads for each request through one session on the reader |
+| `reads-again` | the same, but it replaces that session after an error |
 | `elsewhere` | connects once, and stores nothing |
 | `worker` | serves no port: it moves rows from `jobs` to `orders`, and exits at the first error |
 | `set-up` | creates the tables, and exits |
@@ -15,12 +21,18 @@
 import os
 import sys
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from queue import SimpleQueue
+from threading import Event, Thread
 
 from lab.sessions import SqlError, connect
 
 _TIMEOUT_S = 3
+_ANSWERING_FIRST = ("answers-first", "drops")
+_LOCK = {"postgres": "select pg_advisory_lock(7)", "mysql": "select get_lock('leader', 1)"}
+_PING = {"postgres": "listen changes", "mysql": "select @@innodb_read_only"}
+"""Statements that fail, or return 1, on a reader."""
 
 
 def _run(session, *statements):
@@ -28,8 +40,36 @@ def _run(session, *statements):
     return [session.run(each) for each in statements][-1]
 
 
-def _connect():
-    return connect(os.environ["DATABASE_URL"], _TIMEOUT_S)
+def _connect(variable="DATABASE_URL"):
+    return connect(os.environ[variable], _TIMEOUT_S)
+
+
+def _store(insert):
+    with closing(_connect()) as session:
+        _run(session, insert)
+
+
+def _drain(queue):
+    while True:
+        insert = queue.get()
+        while True:
+            with suppress(SqlError):
+                _store(insert)
+                break
+            time.sleep(0.2)
+
+
+def _lead(kind, is_leader):
+    """Hold the lock, and notice the session's end by a query from time to time."""
+    while True:
+        with suppress(SqlError), closing(_connect()) as held:
+            _run(held, _LOCK[held.ENGINE])
+            while _run(held, _PING[held.ENGINE]) in ([], [(0,)]):
+                is_leader.set()
+                time.sleep(0.5)
+        if kind == "locks-once" and is_leader.is_set():
+            return
+        time.sleep(3)
 
 
 def _work(session):
@@ -40,25 +80,35 @@ def _work(session):
         time.sleep(0.1)
 
 
-def _serve(port, kind, kept):
+def _serve(port, kind):
+    kept, queue = None, SimpleQueue()
+    Thread(target=_drain, args=(queue,), daemon=True).start()
+
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self):
             nonlocal kept
             insert, status = f"insert into orders values ({int(self.path[1:])})", 204
             try:
-                if kind == "careful":
-                    with closing(_connect()) as session:
-                        _run(session, insert)
+                if kind.startswith("reads"):
+                    kept = kept or _connect("DATABASE_READER_URL")
+                    _run(kept, "select 1")
+                if kind.startswith(("careful", "locks", "reads")):
+                    _store(insert)
+                elif kind == "queues":
+                    queue.put(insert)
                 elif kind == "no-timeout":
                     with closing(connect(os.environ["DATABASE_URL"], 3600)) as session:
                         session.run(insert)
-                elif kind == "answers-first":
+                elif kind in _ANSWERING_FIRST:
                     kept = kept or _connect()
                     _run(kept, insert)
             except SqlError as error:
                 print("error:", error, flush=True)
-                status = 204 if kind == "answers-first" else 500
-                kept = kept if error.refused else None
+                status = 204 if kind in _ANSWERING_FIRST else 500
+                is_kept = kind == "reads-once" or (kind == "answers-first" and error.refused)
+                if kept and not is_kept:
+                    kept.close()
+                    kept = None
             self.send_response(status)
             self.end_headers()
 
@@ -72,9 +122,12 @@ def main(port, kind):
     elif kind == "worker":
         _work(session)
     else:
-        if kind != "answers-first":
-            session.close()
-        _serve(port, kind, session)
+        session.close()
+        if kind.startswith("locks"):
+            is_leader = Event()
+            Thread(target=_lead, args=(kind, is_leader), daemon=True).start()
+            is_leader.wait()
+        _serve(port, kind)
 
 
 if __name__ == "__main__":

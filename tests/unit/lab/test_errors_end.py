@@ -7,9 +7,15 @@ from dataclasses import replace
 
 import pytest
 
+from boreal.engines.session_state import Holding
 from boreal.recovery.evidence import Observation, Sample, Symptoms
 from lab.checkers import errors_end
-from lab.checkers.causes import SESSIONS_HANG, WRAPPER_MISSES_THE_WRITER, WRITES_REACH_A_READER
+from lab.checkers.causes import (
+    SESSION_STATE_IS_LOST,
+    SESSIONS_HANG,
+    WRAPPER_MISSES_THE_WRITER,
+    WRITES_REACH_A_READER,
+)
 from lab.result import Fault, Span, VerdictStatus
 from tests.support.lab.histories import OK, UNKNOWN, operation
 
@@ -35,6 +41,10 @@ def _seen(
     commits=lambda at_s: 10 * at_s,
     refusals=lambda _: 0,
     aws=lambda _: 0,
+    rows=lambda _: 0,
+    reads=lambda _: 0,
+    holdings=lambda _: (),
+    survivors=(),
     **others,
 ):
     """Each counter is a function of the time."""
@@ -52,9 +62,12 @@ def _seen(
             commits=commits(at_s),
             refusals=refusals(at_s),
             aws_statements=aws(at_s),
-            symptoms=symptoms,
+            symptoms=replace(symptoms, reader_connections=reads(at_s)),
+            rows=rows(at_s),
+            holdings=frozenset(holdings(at_s)),
+            sessions=frozenset((*survivors, *(each.session for each in holdings(at_s)))),
         )
-        for at_s in range(3, 18)
+        for at_s in range(18)
     ]
     return Observation(settled_s=settled_s, samples=samples, **others)
 
@@ -66,6 +79,10 @@ def _until(last_s):
 
 def _judge(history, seen=None):
     return errors_end.judge(history, _FAULTS, 10, seen)
+
+
+def _can_end_early(history, pending_s, seen):
+    return errors_end.can_end_early(history, pending_s, _FAULTS, 10, seen)
 
 
 def _one_client_keeps_failing(client, at_s):
@@ -81,7 +98,7 @@ def _one_client_keeps_failing(client, at_s):
         _seen(refusals=_until(9)),
         _seen(connections=0, at_writer=0, aws=_until(99)),
         _seen(commits=lambda at_s: at_s, counts_writes=True),
-        _seen(commits=_until(0), lost_readers=frozenset({"db-1"})),
+        _seen(commits=_until(0), lost_readers=frozenset({"db-1"}), reads=_until(3)),
     ],
 )
 def test_errors_that_end_in_time_pass(seen):
@@ -137,6 +154,12 @@ def test_an_application_that_has_become_slow_but_answers_has_recovered():
         (_history(), _seen(at_writer=0), "committed nothing"),
         (_history(), _seen(sample_error="db-2: restart it"), "could not be counted"),
         (_history(), _seen(lost_readers=frozenset({"db-2"})), "nothing was tested"),
+        (
+            _history(),
+            _seen(lost_readers=frozenset({"db-1"}), reads=_until(2)),
+            "not connected again",
+        ),
+        (_history(), _seen(commits=lambda at_s: at_s, rows=_until(99)), "may be batches"),
         (_history(fails=_one_client_keeps_failing), _seen(settled_s=14), "allow more time"),
         (_history(fails=_one_client_keeps_failing), _seen(settled_s=None), "allow more time"),
     ],
@@ -180,8 +203,62 @@ def test_what_may_fail_later_gives_a_warning(seen, warning):
     assert warning in line
 
 
+def _with_outage(per_check, made_up):
+    """The commits of checks that all succeed. Of those from 2 s to 6 s, a share commits at 7 s."""
+
+    def commits(at_s):
+        waiting = 10 * min(max(at_s - 2, 0), 4)
+        return per_check * (10 * at_s - round(waiting * (1 - made_up * (at_s >= 7))))
+
+    return commits
+
+
+@pytest.mark.parametrize("per_check", [1, 3])
+@pytest.mark.parametrize(("made_up", "passes"), [(1, True), (0.5, False), (0, False)])
+def test_checks_that_succeed_in_the_outage_need_commits_later(per_check, made_up, passes):
+    history, commits = _history(fails=lambda *_: False), _with_outage(per_check, made_up)
+    verdict, _ = _judge(history, _seen(commits=commits))
+    assert verdict.holds is (VerdictStatus.PASSED if passes else VerdictStatus.VOID)
+    assert ("--stored-ids" in verdict.summary) is not passes
+    assert _can_end_early(history, [], _seen(commits=commits)) is passes
+    assert _judge(history, _seen(commits=commits, counts_writes=True))[0].holds == "passed"
+
+
+def test_a_check_that_reads_may_succeed_in_the_outage():
+    reading = [replace(each, workload="read") for each in _history(fails=lambda *_: False)]
+    verdict, _ = _judge([*_history(), *reading], _seen(commits=_with_outage(1, 0)))
+    assert (verdict.holds, verdict.evidence) == (VerdictStatus.PASSED, ())
+
+
+def _held(*lives):
+    """Each life is a session, a channel, and the first and last second of the `LISTEN`."""
+    return lambda at_s: [Holding(x, "LISTEN", name) for x, name, a, b in lives if a <= at_s <= b]
+
+
+@pytest.mark.parametrize(
+    ("lives", "survivors", "is_lost"),
+    [
+        ([], (), True),
+        ([("b", "jobs", 11, 99)], (), False),
+        ([("b", "jobs", 8, 8)], (), False),
+        ([("b", "renamed", 8, 99)], (), False),
+        ([("b", "other", 0, 2), ("c", "other", 8, 99)], (), True),
+        ([("b", "jobs", 0, 2), ("c", "jobs", 8, 99)], (), True),
+        ([("b", "request", 1, 2), ("c", "jobs", 8, 99)], (), False),
+        ([], ("a",), False),
+    ],
+    ids=["lost", "late", "hidden", "renamed", "other", "one-of-two", "short", "released"],
+)
+def test_a_channel_or_lock_must_come_back(lives, survivors, is_lost):
+    seen = _seen(holdings=_held(("a", "jobs", 0, 2), *lives), survivors=survivors)
+    verdict, recovery = _judge(_history(), seen)
+    assert [line.rpartition(": ")[2] for line in verdict.evidence] == ["LISTEN jobs"] * is_lost
+    assert recovery.cause == (SESSION_STATE_IS_LOST if is_lost else None)
+    assert _can_end_early(_history(), [], seen) is not is_lost
+
+
 def test_a_run_ends_early_only_after_a_clear_recovery():
-    history, is_clear = _history(until_s=10), errors_end.has_clearly_recovered
+    history, is_clear = _history(until_s=10), _can_end_early
     assert is_clear(history, [9.9], _seen())
     assert _judge(history, _seen())[0].holds is VerdictStatus.PASSED
     assert not is_clear(history, [2.0], _seen())

@@ -3,9 +3,12 @@
 Method: hand-made snapshots, one each second, with the fault at 2 s. And one real process group.
 """
 
+import signal
 import socket
 import sys
+from pathlib import Path
 
+import psutil
 import pytest
 
 from lab import verdicts
@@ -14,18 +17,23 @@ from lab.process_group import SHELL, ProcessGroup
 from lab.process_watch import ProcessWatch
 from lab.redaction import Redactor
 from lab.result import VerdictStatus
-from tests.support.waiting import until
+from tests.support.waiting import TIMEOUT_S, until
 
 _WEB = (1, "web", 0, 99)
 
 
-def _snapshots(*lives, connected=True):
+def _snapshots(*lives, connected=True, codes=None):
     """Each life is a pid, a command, and the first and last second of the process."""
     return [
         Snapshot(
             at_s=at_s,
             processes=[
-                ProcessInfo(pid=pid, command=command, is_connected=connected)
+                ProcessInfo(
+                    pid=pid,
+                    command=command,
+                    is_connected=connected,
+                    exit_code=(codes or {}).get(pid),
+                )
                 for pid, command, first_s, last_s in lives
                 if first_s <= at_s <= last_s
             ],
@@ -68,6 +76,31 @@ def test_any_other_lost_process_gives_a_warning(command, connected):
     verdict = _verdict(_snapshots(_WEB, (2, command, 0, 3), connected=connected))
     assert verdict.holds is VerdictStatus.PASSED
     assert verdict.evidence == (f"warning: a process has ended for good: `{command}`, pid 2",)
+
+
+@pytest.mark.parametrize(
+    ("codes", "passes"),
+    [({2: 1, 3: 0}, True), ({2: 0, 3: -15}, True), ({2: 0, 3: 1}, False), ({2: 0, 3: -9}, False)],
+)
+def test_a_job_counts_by_the_end_of_its_last_turn(codes, passes):
+    snapshots = _snapshots(_WEB, (2, "job", 0, 3), (3, "job", 5, 6), codes=codes)
+    assert (_verdict(snapshots) == verdicts.application_verdict("")) is passes
+    assert is_complete(snapshots, 2) is passes
+
+
+def test_the_watch_learns_exit_codes_and_passes_signals_on(tmp_path):
+    script = """sh -c 'trap "exit 3" USR1; touch "$0"; while :; do sleep 0.1; done' "$0"; :"""
+    ready = tmp_path / "ready"
+    with (tmp_path / "log").open("wb") as log, ProcessGroup((*SHELL, script, ready), log) as group:
+        watch = ProcessWatch(group.id, 1, Redactor())
+        until(ready.exists, "the trap")
+        watch.take_snapshot()
+        (job,) = psutil.Process(group.process.pid).children()
+        status = Path(f"/proc/{job.pid}/status")
+        until(lambda: "TracerPid:\t0\n" not in status.read_text(), "the tracer")
+        job.send_signal(signal.SIGUSR1)
+        until(lambda: 3 in {x.exit_code for x in watch.snapshots(0)[0].processes}, "the exit code")
+        assert group.process.wait(TIMEOUT_S) == 0
 
 
 def test_the_watch_finds_orphans_other_sessions_and_connections(tmp_path):

@@ -3,16 +3,20 @@
 Method: hand-made results.
 """
 
+from dataclasses import replace
 from pathlib import Path
 from xml.etree import ElementTree
 
 import pytest
+from click.testing import CliRunner
 
+from lab import rehearse
 from lab.checkers.causes import SESSIONS_HANG
 from lab.history import Operation, Outcome
 from lab.rehearse_results import as_junit, conclusion, outcome_of
 from lab.report import render
 from lab.result import Recovery, Result, Verdict, VerdictStatus
+from lab.verdicts import application_verdict
 
 PASSED, FAILED, VOID = VerdictStatus
 _OUTPUT = """GET /1 200
@@ -54,10 +58,28 @@ def test_lost_writes_fail_a_scenario_whose_checks_recovered():
 
 
 @pytest.mark.parametrize("strict", [False, True])
-def test_a_warning_fails_only_on_request(strict):
+def test_a_warning_fails_unless_that_is_turned_off(strict):
     outcome = _outcome(_result(PASSED, evidence=("warning: odd",)), strict=strict)
     assert (outcome.warnings, outcome.is_acceptable) == (("warning: odd",), not strict)
     assert _outcome(_result(PASSED, evidence=("a note",)), strict=strict).is_acceptable
+
+
+def test_after_an_exit_the_last_lines_replace_the_frequent_errors():
+    output = "error: harmless\n" * 50 + "FATAL: gone\n" + "    at frame\n" * 30
+    exited = application_verdict("exit code 1", output)
+    same = Verdict(expectation="errors-end", holds=FAILED, summary=exited.summary)
+    result = replace(_result(FAILED), verdicts=(same, exited), application_output=output)
+    shown = "\n".join(_outcome(result).evidence)
+    assert ("FATAL: gone" in shown, "harmless" in shown) == (True, False)
+
+
+@pytest.mark.parametrize("wrong", ["--within=never", "--data-dir=missing"])
+def test_an_earlier_junit_file_does_not_survive_a_usage_error(tmp_path, monkeypatch, wrong):
+    monkeypatch.chdir(tmp_path)
+    Path("junit.xml").write_text("earlier")
+    arguments = ["rehearse", wrong, "--junit=junit.xml", "--check=false", "--", "true"]
+    assert CliRunner().invoke(rehearse.main, arguments).exit_code
+    assert not Path("junit.xml").exists()
 
 
 def test_a_scenario_that_tests_nothing_is_no_recovery_and_fails_only_if_it_was_asked_for():

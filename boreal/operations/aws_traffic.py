@@ -5,16 +5,14 @@ They bypass the endpoints of a rehearsal, so only the AWS API's metrics show the
 
 from __future__ import annotations
 
-from contextlib import closing
-from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Final
 
-from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.samples import Sample
 
 from boreal.local import cluster, proxy_list
-from boreal.names import FIRST, HOST
+from boreal.names import FIRST
+from boreal.recovery.endpoint_metrics import scrape
 
 _TIMEOUT_S: Final = 0.5
 
@@ -35,16 +33,5 @@ def statements_through_aws(data_dir: Path) -> int:
             return sample.labels["proxy"] in proxies
         return sample.name == "boreal_data_api_calls_total" and sample.labels["cluster"] == name
 
-    samples = _scrape(listed.metrics_port) if listed.metrics_port else []
+    samples = scrape(listed.metrics_port, _TIMEOUT_S) if listed.metrics_port else []
     return int(sum(each.value for each in samples if counts(each)))
-
-
-def _scrape(port: int) -> list[Sample]:
-    """The samples of a process's metrics; none if it does not answer."""
-    try:
-        with closing(HTTPConnection(HOST, port, timeout=_TIMEOUT_S)) as connection:
-            connection.request("GET", "/metrics")
-            text = connection.getresponse().read().decode()
-        return [each for family in text_string_to_metric_families(text) for each in family.samples]
-    except OSError, HTTPException, ValueError:
-        return []

@@ -1,0 +1,150 @@
+"""Samples a cluster's counters and sessions during a rehearsal, across the instances' restarts."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from typing import Final
+
+from boreal.engines import MYSQL
+from boreal.engines.session_state import RECORD_MYSQL_LOCKS, Holding, RowsOf, read_session_state
+from boreal.engines.write_counters import read_write_counters, read_written_rows
+from boreal.recovery import session_state
+from boreal.recovery.evidence import Sample, Symptoms
+
+_INTERVAL_S: Final = 0.5
+_BASELINE_TIMEOUT_S: Final = 15.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Instances:
+    """How to query a cluster's instances."""
+
+    engine: str
+    dsns: Callable[[], Mapping[str, str]]
+    """Returns each instance's own connection string, by its name."""
+    connect: Callable[[str], AbstractContextManager[RowsOf]]
+    """Opens a session with a connection string. Its statements must time out."""
+    errors: tuple[type[Exception], ...]
+    """What `connect` and its statements raise."""
+
+    def record_locks(self) -> None:
+        """Have MySQL list the locks that are taken from now on."""
+        for dsn in self.dsns().values() if self.engine == MYSQL else ():
+            with suppress(*self.errors), self.connect(dsn) as rows_of:  # a sample reports it
+                for statement in RECORD_MYSQL_LOCKS:
+                    rows_of(statement)
+
+
+class Sampler:
+    """Collects the samples of one application's sessions and of the cluster's counters.
+
+    The totals lack what a server counted between its last reading and its end.
+    """
+
+    def __init__(
+        self,
+        instances: Instances,
+        symptoms: Callable[[], Symptoms | None],
+        clock: Callable[[], float],
+        aws_statements: Callable[[], int] = int,
+    ) -> None:
+        """No sample is taken while `symptoms` returns None."""
+        self._instances, self._symptoms, self._clock = instances, symptoms, clock
+        self._aws_statements = aws_statements
+        self._sessions: dict[str, tuple[ExitStack, RowsOf]] = {}
+        self._counters: dict[str, tuple[int, ...]] = {}
+        self._totals = [0, 0, 0]
+        self._samples: list[Sample] = []
+        self.errors: Mapping[str, str] = {}
+        """Why instances could not be read for the last sample, by their names."""
+
+    @property
+    def samples(self) -> tuple[Sample, ...]:
+        """The samples so far, in order of time."""
+        return tuple(self._samples)
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        """Take one sample, and then more in a thread until the block ends."""
+        over = threading.Event()
+
+        def repeat() -> None:
+            while not over.wait(_INTERVAL_S):
+                self.take()
+
+        with ExitStack() as stack:
+            stack.callback(lambda: list(map(self._disconnect, list(self._sessions))))
+            self.take()
+            stack.callback(stack.enter_context(ThreadPoolExecutor(1)).submit(repeat).result)
+            stack.callback(over.set)
+            yield
+
+    def await_baseline(self) -> None:
+        """Wait until the samples show which channels and locks last, if there are any."""
+        deadline_s = time.monotonic() + _BASELINE_TIMEOUT_S
+        while (
+            (samples := self.samples)
+            and samples[0].holdings & samples[-1].holdings
+            and samples[-1].at_s - samples[0].at_s < session_state.LASTING_S
+            and time.monotonic() < deadline_s
+        ):
+            time.sleep(_INTERVAL_S / 5)
+
+    def take(self) -> None:
+        """Read every instance, and append a sample. Only one thread may call this at a time."""
+        if not (symptoms := self._symptoms()):
+            return
+        aws_statements, at_s = self._aws_statements(), self._clock()
+        known = {each.name for first in self._samples[:1] for each in first.holdings}
+        sessions, holdings, errors = set[str](), set[Holding](), {}
+        for name, dsn in self._instances.dsns().items():
+            try:
+                rows_of = self._session(name, dsn)
+                self._count(name, rows_of)
+                its, held = read_session_state(self._instances.engine, rows_of, known)
+            except self._instances.errors as error:
+                errors[name] = str(error)
+                self._disconnect(name)
+            else:
+                sessions |= its
+                holdings |= held
+        commits, refusals, rows = self._totals
+        self.errors = errors
+        self._samples.append(
+            Sample(
+                at_s=at_s,
+                commits=commits,
+                refusals=refusals,
+                rows=rows,
+                aws_statements=aws_statements,
+                symptoms=symptoms,
+                sessions=frozenset(sessions),
+                holdings=frozenset(holdings),
+            )
+        )
+
+    def _count(self, name: str, rows_of: RowsOf) -> None:
+        commits, refusals = read_write_counters(self._instances.engine, rows_of)
+        # A reader, which has no commits, may count the rows that it replays.
+        rows = read_written_rows(self._instances.engine, rows_of) if commits else 0
+        before, self._counters[name] = self._counters.get(name), (commits, refusals, rows)
+        if not before or commits < before[0] or refusals < before[1]:  # the server has restarted
+            before = (0, 0, rows)
+        for index, (then, now) in enumerate(zip(before, self._counters[name], strict=True)):
+            self._totals[index] += max(now - then, 0)
+
+    def _session(self, name: str, dsn: str) -> RowsOf:
+        if name not in self._sessions:
+            stack = ExitStack()
+            self._sessions[name] = stack, stack.enter_context(self._instances.connect(dsn))
+        return self._sessions[name][1]
+
+    def _disconnect(self, name: str) -> None:
+        if name in self._sessions:
+            with suppress(*self._instances.errors):  # it is broken already
+                self._sessions.pop(name)[0].close()
