@@ -134,3 +134,12 @@ user publishes the instance.
 
 If it were stored as `ClusterSpec.port`, a later runtime would try to listen there.
 """
+
+
+FORMER_BLUE: Final = "former-blue"
+"""The name under which private endpoints route to the former blue cluster of a switchover."""
+
+
+def switchover_socket(endpoints_pid: int) -> str:
+    """The abstract Unix socket at which private endpoints take requests for a switchover."""
+    return f"\0boreal-switchover-{endpoints_pid}"

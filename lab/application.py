@@ -137,7 +137,7 @@ class Application:
         time.sleep(LASTING_S)
         self.processes.take_snapshot()
         self.uses_python_wrapper = bool(checks) and self._has_python_wrapper(checks[0].dsn())
-        self._endpoints_pid = int(about["pid"])
+        self.endpoints_pid = int(about["pid"])
 
     def survives_idle_close(self) -> bool:
         """Close the application's idle sessions on the writer, and return whether its processes
@@ -147,7 +147,7 @@ class Application:
         """
         before_s = time.monotonic()
         if not self.exit:
-            os.kill(self._endpoints_pid, signal.SIGUSR1)
+            os.kill(self.endpoints_pid, signal.SIGUSR1)
             time.sleep(_IDLE_S)
         self.processes.take_snapshot()
         snapshots = self.processes.snapshots(time.monotonic())
@@ -208,7 +208,7 @@ def started(
     if not any(check.stored_ids for check in checks):
         _refuse_independent(checks, redactor)
     (metrics_port,) = free_ports(1)
-    command = _through_exec(spec, data_dir, f"--metrics-port={metrics_port}")
+    command = through_exec(spec, data_dir, f"--metrics-port={metrics_port}")
     with tempfile.TemporaryFile() as output, ProcessGroup(command, output) as group:
         try:
             application = Application(group, output, metrics_port, redactor, data_dir)
@@ -226,7 +226,7 @@ def set_up(spec: ApplicationSpec, data_dir: Path, log: Path) -> None:
     redactor = Redactor(state_dir=data_dir)
     with tempfile.TemporaryFile() as output:
         try:
-            with ProcessGroup(_through_exec(spec, data_dir), output) as group:
+            with ProcessGroup(through_exec(spec, data_dir), output) as group:
                 code = group.process.wait(_SETUP_TIMEOUT_S)
         except subprocess.TimeoutExpired:
             what = f"the set-up command did not end within {_SETUP_TIMEOUT_S:.0f} s"
@@ -243,7 +243,8 @@ def _failure(what: str, output: IO[bytes], redactor: Redactor) -> ProcessFailed:
     return ProcessFailed(f"{what}\nIts output ends with:\n{printed}" if printed else what)
 
 
-def _through_exec(spec: ApplicationSpec, data_dir: Path, *options: str) -> Sequence[str]:
+def through_exec(spec: ApplicationSpec, data_dir: Path, *options: str) -> Sequence[str]:
+    """The command line that runs a command through `boreal exec`."""
     return (
         *(*AS_MODULE, "boreal_cli.main", "exec", f"--data-dir={data_dir}"),
         *(f"--stale-dns={spec.stale_dns_s}", *options),

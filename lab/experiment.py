@@ -34,6 +34,7 @@ from lab.faults_spec import (
     NETWORK_FAULTS,
     NEW_NODE,
     NO_REGIONS,
+    PLANNED_CHANGES,
     FaultKind,
     Scope,
     Trigger,
@@ -169,6 +170,8 @@ class Experiment:
         for load in self.loads:
             if program := load.options.get("run") or load.options.get("file"):
                 found[f"workload {load.name}"] = str(program).strip()
+        actions = (action for each in self.triggers for action in each.choices if action.command)
+        found |= {f"`run` {number}": each.command for number, each in enumerate(actions, 1)}
         return found
 
     @property
@@ -287,7 +290,8 @@ def _check_faults(experiment: Experiment, faults: Value) -> None:
     """Raise BadUsage if the faults conflict with each other or with the rest of the file."""
     kinds = experiment.fault_kinds
     for kind in sorted(
-        kinds & {FaultKind.CLONE, FaultKind.REBOOT, *FLEET_CHANGES, *CREDENTIAL_FAULTS}
+        kinds
+        & {FaultKind.CLONE, FaultKind.REBOOT, *PLANNED_CHANGES, *FLEET_CHANGES, *CREDENTIAL_FAULTS}
     ):
         if experiment.regions:
             faults.refuse(f"`{kind}` cannot be combined with `regions`; leave one out")
@@ -298,6 +302,8 @@ def _check_faults(experiment: Experiment, faults: Value) -> None:
             f"`{min(others)}` cannot be combined with a power cut or a full disk of the fleet; "
             "leave one out"
         )
+    if FaultKind.BLUE_GREEN in kinds and not experiment.application:
+        faults.refuse("only the endpoints of an `application` show `blue-green`; add one")
     if experiment.application and experiment.fleet_faults:
         faults.refuse("faults of the fleet cannot be combined with `application`; leave one out")
     if experiment.needs_proxy and experiment.expects(BACKUP_RESTORES):

@@ -64,6 +64,8 @@ class FaultKind(StrEnum):
     REBOOT = "reboot"
     ROTATE = "rotate"
     EXPIRE = "expire"
+    BLUE_GREEN = "blue-green"
+    RUN = "run"
     CLONE = "clone"
     ADD_NODE = "add-node"
     DRAIN = "drain"
@@ -116,7 +118,9 @@ _REGION_FAULTS = frozenset({FaultKind.KILL, FaultKind.FREEZE, *NETWORK_FAULTS})
 MEMBERSHIP_CHANGES = frozenset({FaultKind.DRAIN, FaultKind.REPLACE})
 FLEET_CHANGES = frozenset({FaultKind.ADD_NODE, *MEMBERSHIP_CHANGES})
 """Actions that add or remove a storage node."""
-_NOT_UNDONE = frozenset(
+PLANNED_CHANGES = frozenset({FaultKind.BLUE_GREEN, FaultKind.RUN})
+"""Actions that last until they are done, while the schedule pauses."""
+_NOT_UNDONE = PLANNED_CHANGES | frozenset(
     {FaultKind.FAILOVER, FaultKind.REBOOT, FaultKind.CLONE, *ROLE_CHANGES, *FLEET_CHANGES}
 )
 _DEFAULT_DELAY_S = 0.1
@@ -160,6 +164,8 @@ class Action:
     """The region, by name or role, whose processes are the targets; if empty, the primary."""
     awaits: str = ""
     """The step of a membership change at which the fault begins; if empty, it begins at once."""
+    command: str = ""
+    """The shell command that `run` runs."""
     stalls_s: float = 0.0
     """How long a local instance's commits stall before it is killed, so that some are in flight."""
 
@@ -170,12 +176,15 @@ class Action:
 
     @property
     def is_exclusive(self) -> bool:
-        """Whether the fault must run alone, as it takes away the disk that others need to be
-        undone.
+        """Whether the fault must run alone: it is a planned change, or takes away the disk that
+        others need to be undone.
         """
-        return self.on_fleet and self.kind is not FaultKind.WRONG_CLOCK
+        takes_disk = self.on_fleet and self.kind is not FaultKind.WRONG_CLOCK
+        return takes_disk or self.kind in PLANNED_CHANGES
 
     def __str__(self) -> str:
+        if self.kind in PLANNED_CHANGES:
+            return self.kind
         joined = ", ".join(self.targets)
         if self.within:
             joined += f" in {self.within}"
@@ -248,8 +257,9 @@ def _action(value: Value, fields: Mapping[str, Value], scope: Scope) -> Action:
     kind, named = FaultKind(words[0]), fields[words[0]]
     if kind in _NOT_UNDONE and "for" in fields:
         fields["for"].refuse(f"a {kind} is not undone; leave out `for`")
-    if kind in CREDENTIAL_FAULTS:
-        return _on_credentials(kind, named, fields)
+    if kind in {*CREDENTIAL_FAULTS, *PLANNED_CHANGES}:
+        parse = _planned_change if kind in PLANNED_CHANGES else _on_credentials
+        return parse(kind, named, fields)
     default_s = 0.0 if kind in _WITHOUT_PAUSE else _DEFAULT_FAULT_S
     for_s = fields["for"].duration_s(0, MAX_DURATION_S) if "for" in fields else default_s
     action = replace(_with_parameters(kind, fields), for_s=for_s)
@@ -283,6 +293,17 @@ def _on_credentials(kind: FaultKind, named: Value, fields: Mapping[str, Value]) 
         targets=(named.word((CREDENTIAL_FAULTS[kind],), f"target of `{kind}`"),),
         for_s=fields["for"].duration_s(0, MAX_GAP_S) if "for" in fields else default_s,
     )
+
+
+def _planned_change(kind: FaultKind, named: Value, fields: Mapping[str, Value]) -> Action:
+    for word in fields.keys() & {"while", "in"}:
+        fields[word].refuse(f"`{word}` does not go with {kind}; leave it out")
+    if kind is FaultKind.BLUE_GREEN:
+        named.word(("cluster",), "target of a switchover")
+    elif named.is_empty or "\0" in named.text():
+        named.refuse("`run` needs a shell command: write `run: ./migrate`")
+    command = named.text() if kind is FaultKind.RUN else ""
+    return replace(_with_parameters(kind, fields), command=command)
 
 
 def _with_parameters(kind: FaultKind, fields: Mapping[str, Value]) -> Action:

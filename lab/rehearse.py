@@ -38,6 +38,7 @@ from lab.deployments.deployment import Deployment
 from lab.deployments.local import LocalDeployment
 from lab.display import Display
 from lab.experiment import COMMAND, MAX_CLIENTS, Experiment, WorkloadSpec
+from lab.faults.changes import COMMAND_SUCCEEDS
 from lab.faults_spec import MAX_DURATION_S
 from lab.rehearse_results import Outcome, as_junit, conclusion, outcome_of
 from lab.result import Result, VerdictStatus
@@ -45,7 +46,7 @@ from lab.scenarios import PREFIX, SCENARIOS, NotApplicable, Selection
 from lab.verdicts import APPLICATION_RUNS, VERIFIED
 from lab.workloads.command import MAX_TIMEOUT_S, STORED_IDS_OPTION
 
-_ON_APPLICATION = (errors_end.NAME, stored_ids.NAME, VERIFIED, APPLICATION_RUNS)
+_ON_APPLICATION = (errors_end.NAME, stored_ids.NAME, COMMAND_SUCCEEDS, VERIFIED, APPLICATION_RUNS)
 _Verb = Callable[..., None]
 
 
@@ -146,6 +147,13 @@ def main() -> None:
     "it for migrations.",
 )
 @click.option(
+    "--during",
+    metavar="SHELL-COMMAND",
+    callback=not_empty,
+    help="In the scenario `command`, run this shell command while the checks run, with the "
+    "application's variables. Use it for a migration or an upgrade.",
+)
+@click.option(
     "--scenario",
     "scenarios",
     multiple=True,
@@ -239,6 +247,7 @@ def rehearse(
     verify: str | None,
     stored_timeout_s: float,
     setup: str | None,
+    during: str | None,
     scenarios: tuple[str, ...],
     within_s: float,
     data_dir: Path | None,
@@ -305,7 +314,7 @@ def rehearse(
     ]
     experiments = {
         name: replace(
-            SCENARIOS[name].experiment(application, loads, within_s),
+            SCENARIOS[name].experiment(application, loads, within_s, during or ""),
             engine=new.engine,
             like_aurora=new.like_aurora,
         )
@@ -388,7 +397,9 @@ def _run(
         if setup:
             with progress.waiting("running the set-up command ..."):
                 set_up(setup, deployment.state_dir, report_dir / f"{PREFIX}setup.log")
-        selection = Selection(list(experiments), deployment)
+        selection = Selection(
+            list(experiments), deployment, has_command=bool(context.params["during"])
+        )
         for number, (name, experiment) in enumerate(experiments.items(), 1):
             progress.log(f"[{number}/{len(experiments)}] {name}: {experiment.description}")
             try:

@@ -44,6 +44,8 @@ class Fault(Span):
     """The affected processes; empty if there was no target, or the experiment ended first."""
     missed: tuple[str, ...] = ()
     """The processes that were chosen as targets, and not affected."""
+    is_awaited: bool = False
+    """Whether the time to recover runs from the fault's end, as its length is the user's choice."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -32,12 +32,13 @@ from lab.experiment import (
     Experiment,
     Vocabulary,
 )
+from lab.faults.changes import Changes
 from lab.faults.injector import Injector
 from lab.faults.region_injector import RegionInjector
 from lab.faults.schedule import ScheduledFault, ends_by_itself, plan, within
 from lab.faults_spec import FaultKind
 from lab.redaction import Redactor
-from lab.result import Fault, Result, Span, Verdict, VerdictStatus
+from lab.result import Fault, Recovery, Result, Span, Verdict, VerdictStatus
 from lab.roles import WRITER, Status, by_instance, capacities, roles, spans, unhealthy
 from lab.sessions import engine_of, once_applied, retrying
 from lab.workloads import KINDS
@@ -140,10 +141,13 @@ def _run(
     first_status = deployment.status()
     began_at, began = datetime.now().astimezone(), time.monotonic()
     over = threading.Event()
-    injector = Injector(deployment, clock, over, lambda text: display.log(text, clock()))
+    log = partial(_log, display, clock)
+    planned = Changes(experiment, deployment, application, clock, log)
+    injector = Injector(deployment, clock, over, log, planned.execute)
     with (
         sampled(_InstanceSampler(deployment, display, clock), clock) as changes,
         injector.until_judged,
+        planned,
         loads,
     ):
         sampler = recovery_watch.sampler_of(application, deployment, clock)
@@ -172,6 +176,7 @@ def _run(
             cluster_verdicts[errors_end.NAME], recovery = errors_end.judge(
                 operations, faults, bound_s, seen
             )
+        cluster_verdicts |= planned.verdicts(operations)
         cluster_verdicts |= _application_verdicts(application, loads, faults, display, clock)
         if experiment.expects(NO_FAILOVER):
             cluster_verdicts[NO_FAILOVER] = verdicts.failover_verdict(
@@ -203,9 +208,13 @@ def _run(
             has_workloads=bool(experiment.loads),
             gaps=evidence_gaps.find(experiment, operations, faults, len(first_status["compute"])),
         ),
-        recovery=recovery,
+        recovery=Recovery(cause=planned.cause) if planned.cause else recovery,
     )
     return Redactor(dsn=dsn, state_dir=deployment.state_dir).result(result)
+
+
+def _log(display: Display, clock: Clock, text: str) -> None:
+    display.log(text, clock())
 
 
 def _application_verdicts(

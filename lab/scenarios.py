@@ -17,6 +17,8 @@ from lab.verdicts import ENOUGH_HAPPENED
 
 PREFIX: Final = "rehearse-"
 """The beginning of the names of the scenarios' built-in experiments."""
+COMMAND: Final = "command"
+"""The scenario in which a command of the user's runs."""
 _STALL_S: Final = 1.0
 """How long commits stall before the writer is lost in the scenario `silent-writer`.
 
@@ -38,14 +40,23 @@ class Scenario:
     closes_idle_sessions: bool = False
 
     def experiment(
-        self, application: ApplicationSpec, checks: Sequence[WorkloadSpec], within_s: float
+        self,
+        application: ApplicationSpec,
+        checks: Sequence[WorkloadSpec],
+        within_s: float,
+        command: str = "",
     ) -> Experiment:
-        """Build the experiment from its file of faults, the application and its checks."""
+        """Build the experiment from its file of faults, the application and its checks.
+
+        `command` is the user's, for the scenario that runs one.
+        """
         experiment = builtin_experiments.read(PREFIX + self.name)
         (trigger,) = experiment.triggers
         if self.silent:
             stalling = tuple(replace(action, stalls_s=_STALL_S) for action in trigger.choices)
             trigger = replace(trigger, choices=stalling)
+        if self.name == COMMAND:
+            trigger = replace(trigger, choices=(replace(trigger.choices[0], command=command),))
         return replace(
             experiment,
             triggers=(trigger,),
@@ -63,6 +74,13 @@ class Scenario:
 def _needs(event: CredentialEvent, otherwise: str) -> Callable[[Application, LocalDeployment], str]:
     """Make the obstacle of a scenario that applies only if the application has caused `event`."""
     return lambda application, _: "" if event in application.credential_events() else otherwise
+
+
+def _bypasses_the_names(application: Application, _cluster: LocalDeployment) -> str:
+    symptoms = application.symptoms()
+    if symptoms and not symptoms.connections:
+        return "the application does not connect to the cluster's host names"
+    return ""
 
 
 SCENARIOS: Final = {
@@ -97,6 +115,12 @@ SCENARIOS: Final = {
                 "the application has not logged in with an IAM token",
             ),
         ),
+        Scenario(name=COMMAND, what="the command of --during runs, such as a migration"),
+        Scenario(
+            name="blue-green",
+            what="after a switchover, the names lead to the read-only former blue",
+            obstacle=_bypasses_the_names,
+        ),
     )
 }
 
@@ -108,8 +132,10 @@ class NotApplicable(Exception):
 class Selection:
     """Decides which scenarios apply, once, when the application first works."""
 
-    def __init__(self, names: Sequence[str], cluster: LocalDeployment) -> None:
-        self._names, self._cluster = names, cluster
+    def __init__(
+        self, names: Sequence[str], cluster: LocalDeployment, *, has_command: bool
+    ) -> None:
+        self._names, self._cluster, self._has_command = names, cluster, has_command
         self._obstacles: dict[str, str] = {}
 
     def check(self, name: str, application: Application | None = None) -> None:
@@ -117,6 +143,8 @@ class Selection:
 
         `application` is the running application, if its checks have succeeded.
         """
+        if name == COMMAND and not self._has_command:
+            raise NotApplicable("no command was given with --during")
         if application and not self._obstacles:
             self._obstacles = {
                 each: SCENARIOS[each].obstacle(application, self._cluster) for each in self._names

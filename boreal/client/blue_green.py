@@ -18,12 +18,13 @@ deleting the deployment cancels its switchover instead.
 """
 DEFAULT_TIMEOUT_S: Final = 300
 """The default time limit of a blue/green switchover."""
-_READ_ONLY: Final = {POSTGRES: {"default_transaction_read_only": "on"}, MYSQL: {"read_only": "1"}}
+READ_ONLY: Final = {POSTGRES: {"default_transaction_read_only": "on"}, MYSQL: {"read_only": "1"}}
+"""The settings that make a cluster refuse writes by default, by engine."""
 
 
 def read_only_settings(spec: ClusterSpec) -> Mapping[str, str]:
     """The settings that make the cluster refuse writes by default."""
-    return _READ_ONLY.get(spec.engine, {})
+    return READ_ONLY.get(spec.engine, {})
 
 
 def is_active(spec: ClusterSpec) -> bool:

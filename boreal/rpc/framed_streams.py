@@ -235,10 +235,11 @@ def admit(transport: asyncio.BaseTransport) -> bool:
         notice_silence(transport)
         return True
     own.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER_BYTES)
-    return _is_own_user(own)
+    return is_own_user(own)
 
 
-def _is_own_user(connection: socket.socket) -> bool:
+def is_own_user(connection: socket.socket) -> bool:
+    """Whether the peer of a Unix socket has this process's user."""
     credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
     return bool(_CREDENTIALS.unpack(credentials)[1] == os.geteuid())
 
@@ -280,7 +281,7 @@ def connect_unix(host: str, port: int, suffix: str = "") -> socket.socket | None
         unix.setblocking(False)
         unix.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER_BYTES)
         unix.connect(name + suffix)  # done at once, or not at all
-        if _is_own_user(unix):
+        if is_own_user(unix):
             unless_ours.pop_all()
             return unix
     return None

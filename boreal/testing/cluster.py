@@ -7,7 +7,7 @@ import os
 import time
 import warnings
 from collections.abc import Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 from typing import Self
 
@@ -36,6 +36,7 @@ from boreal.operations.up_options import UpOptions
 from boreal.recovery.endpoint_metrics import scrape, symptoms_of
 from boreal.recovery.sampler import Sampler
 from boreal.system.credential_faults import DEFAULT_GAP_S, MAX_GAP_S
+from boreal.testing import blue_green
 from boreal.testing.aws import AwsApi, start_api
 from boreal.testing.entries import create_clone
 from boreal.testing.instance_sessions import instances_of
@@ -275,10 +276,19 @@ class Cluster:
             )
 
         instances_of(self._config()).record_locks()
-        with rehearsal.private_endpoints(self._config(), behaviour) as endpoints:
+        with (
+            rehearsal.private_endpoints(self._config(), behaviour) as endpoints,
+            ExitStack() as kept,
+        ):
+
+            def switch_over() -> None:
+                former = kept.enter_context(blue_green.former_blue(self._config()))
+                blue_green.switch_over(endpoints.pid, former)
+
             yield Rehearsal(
                 dsn=endpoints.url,
                 reader_dsn=endpoints.reader_url,
+                _switch_over=switch_over,
                 _new_sampler=new_sampler,
             )
 

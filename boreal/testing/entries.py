@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+from collections.abc import Mapping
 from pathlib import Path
 
 from boreal.client.control import connect
@@ -20,14 +21,16 @@ from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.testing.aws import AwsApi, delete_secret, start_api
 
 
-def create_clone(workspace: Path, fleet: Path, source: str) -> ClusterConfig:
+def create_clone(
+    workspace: Path, fleet: Path, source: str, settings: Mapping[str, str] | None = None
+) -> ClusterConfig:
     """Clone a cluster or a snapshot of a running fleet; return when it serves SQL. Raises
     BadUsage.
     """
     first = cluster.load(fleet.absolute())
     clusters.check_running(first)
     spec = _record(workspace, first, source)
-    clusters.create(first, spec, None, 0, Silent())
+    clusters.create(first, spec, None, 0, Silent(), settings)
     return cluster.load(cluster.directory_of(first.fleet.directory, spec.name))
 
 

@@ -35,6 +35,15 @@ class Rehearsal:
     reader_dsn: str = field(repr=False)
     _new_sampler: Callable[[], Sampler] | None = field(default=None, repr=False)
     """A function that builds a sampler of the cluster, on the clock `time.monotonic`."""
+    _switch_over: Callable[[], None] | None = field(default=None, repr=False)
+
+    def switch_over(self) -> None:
+        """Show the clients a blue/green switchover: their sessions end, and while DNS is stale both
+        connection strings lead to a read-only copy, the former blue cluster. Returns after that.
+        """
+        if self._switch_over is None:
+            raise BadUsage("only a rehearsal of `Cluster.rehearsal` can switch over")
+        self._switch_over()
 
     def assert_recovers(
         self,

@@ -163,6 +163,10 @@ class Sessions:
         """End the sessions of every writer."""
         self._end([session for session in self._sessions if session.of_writer], why)
 
+    def end_all(self, why: str) -> None:
+        """End every session."""
+        self._end(list(self._sessions), why)
+
     def set_lost(self, lost: frozenset[InstanceName]) -> None:
         """Start a timer for each newly lost instance, and cancel those of the others."""
         for instance in self._lost.keys() - lost:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 
+from boreal.names import FORMER_BLUE
 from boreal.recovery.evidence import Observation, refusals
 from boreal.system.credential_faults import CredentialEvent
 from lab.result import Cause
@@ -73,6 +74,27 @@ TOKEN_IS_KEPT = Cause(
     settings=PASSWORD_IS_KEPT.settings,
     manual="docs/connection-pools.md#credentials-change",
 )
+SESSIONS_STAY_ON_BLUE = Cause(
+    title="sessions stay on the former blue cluster",
+    remedy="That cluster is a writer that is set to be read-only, and gets no further change, so "
+    "a test for a reader misses it. Have the pool discard a connection after a read-only error, "
+    "and limit the lifetime of connections that only read.",
+    settings=(
+        "libpq: target_session_attrs=read-write, instead of `primary` or pg_is_in_recovery()",
+        "MySQL, on connecting: test @@read_only as well as @@innodb_read_only",
+    ),
+    manual="docs/connection-pools.md#sessions-stay-on-the-former-blue-cluster",
+)
+LOCK_IS_HELD = Cause(
+    title="a lock is held for long",
+    remedy="A statement that waits for a table's lock makes all later ones on that table wait too. "
+    "End each transaction, also one that only reads, and let migrations give up early and retry.",
+    settings=(
+        "PostgreSQL: idle_in_transaction_session_timeout, and lock_timeout in the migration",
+        "MySQL: autocommit, and lock_wait_timeout in the migration",
+    ),
+    manual="docs/rehearse.md#a-command-of-yours",
+)
 
 
 def likely_cause(errors: Iterable[str], seen: Observation | None, since_s: float) -> Cause | None:
@@ -80,9 +102,12 @@ def likely_cause(errors: Iterable[str], seen: Observation | None, since_s: float
 
     A read-only error is proof; the endpoints' session counts are only a strong indication.
     """
+    symptoms = seen and seen.symptoms
+    is_on_blue = symptoms and FORMER_BLUE in symptoms.opened
+    read_only = SESSIONS_STAY_ON_BLUE if is_on_blue else WRITES_REACH_A_READER
     texts = [*errors, seen.late_output if seen else ""]
     if any(map(_READ_ONLY.search, texts)) or (seen and refusals(seen.since(since_s))):
-        return WRITES_REACH_A_READER
+        return read_only
     if seen and (kept := _kept_credentials(seen.credential_events, texts)):
         return kept
     if not (seen and seen.symptoms):
@@ -91,7 +116,7 @@ def likely_cause(errors: Iterable[str], seen: Observation | None, since_s: float
     if is_wrapper and not seen.symptoms.held_silent_sessions:
         return WRAPPER_MISSES_THE_WRITER
     if seen.symptoms.stale_sessions:
-        return WRITES_REACH_A_READER
+        return read_only
     return SESSIONS_HANG if seen.symptoms.silent_sessions else None
 
 

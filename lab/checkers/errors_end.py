@@ -57,8 +57,10 @@ def settled_s(
 
 
 def last_fault_s(faults: Sequence[Fault]) -> float:
-    """Return the start of the last fault, from which the recovery time is measured."""
-    return max((fault.began_s for fault in faults), default=0.0)
+    """Return the time from which recovery is measured: the last fault's start, or its end if it is
+    a command.
+    """
+    return max((x.ended_s if x.is_awaited else x.began_s for x in faults), default=0.0)
 
 
 def lost_readers(roles: Mapping[str, Sequence[Span]], faults: Sequence[Fault]) -> frozenset[str]:

@@ -12,6 +12,7 @@ from lab.experiment import NO_SERVER_CRASHED, STORAGE_IS_INTACT, Experiment
 from lab.faults_spec import (
     CREDENTIAL_FAULTS,
     FLEET_CHANGES,
+    PLANNED_CHANGES,
     READER,
     WRITER,
     WRITERS_ZONE,
@@ -38,7 +39,7 @@ def unsupported(experiment: Experiment) -> list[str]:
     """The experiment's faults and options that need a local cluster."""
     return [
         *sorted(experiment.fault_kinds & {FaultKind.CLONE, FaultKind.REBOOT, *FLEET_CHANGES}),
-        *sorted(experiment.fault_kinds & CREDENTIAL_FAULTS.keys()),
+        *sorted(experiment.fault_kinds & {*CREDENTIAL_FAULTS, *PLANNED_CHANGES}),
         *(name for name in ("regions", "capacity") if getattr(experiment, name)),
         *experiment.own_fleet_features,
     ]

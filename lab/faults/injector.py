@@ -28,6 +28,7 @@ from lab.faults_spec import (
     FLEET_CHANGES,
     NETWORK_FAULTS,
     NEW_NODE,
+    PLANNED_CHANGES,
     READER,
     Action,
     FaultKind,
@@ -86,7 +87,10 @@ class Injector:
         clock: Callable[[], float],
         over: threading.Event,
         log: Callable[[str], None],
+        change: Callable[[Action], Fault] | None = None,
     ) -> None:
+        """`change` carries out the planned changes, which leave nothing to undo."""
+        self._change = change
         self._deployment = deployment
         self._clock = clock
         self._over = over
@@ -117,6 +121,8 @@ class Injector:
     def execute(self, scheduled: ScheduledFault) -> Fault:
         """Inject a fault, hold it for its duration, and undo it."""
         action = scheduled.action
+        if self._change and action.kind in PLANNED_CHANGES:
+            return self._change(action)
         hit: tuple[str, ...]
         missed: tuple[str, ...] = ()
         recent = self._fleet.await_step(action.awaits) if action.awaits else None

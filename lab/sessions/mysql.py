@@ -15,7 +15,7 @@ from pymysql.constants import CLIENT, CR, ER
 from boreal.client.mysql_connection import MysqlConnection
 from boreal.engines import MYSQL
 from boreal.engines.mysql.tool_comment import TOOL_COMMENT
-from lab.sessions.session import CONNECT_TIMEOUT_S, Session, SqlError
+from lab.sessions.session import CONNECT_TIMEOUT_S, LockWait, Session, SqlError
 
 _DEFAULT_PORT = 3306
 _READ_ONLY_MODE = 1836
@@ -30,6 +30,15 @@ _BINLOG_OFFSET_BITS = 32
 _TABLES = r"""
     select table_schema, table_name from information_schema.tables
     where table_name like 'lab\_%' or table_schema like 'lab\_%'"""
+_BUSY_SESSIONS = f"""{TOOL_COMMENT}
+    select state like 'Waiting for %lock' or trx_state <=> 'LOCK WAIT', time, coalesce(info, ''),
+        concat('probably session ', id, ' of ', user), concat(id, coalesce(trx_started, '')),
+        command = 'Sleep'
+    from information_schema.processlist
+        left join information_schema.innodb_trx on trx_mysql_thread_id = id
+    where id <> connection_id() and (trx_started is not null or command in ('Query', 'Execute'))
+        and not state <=> 'User lock'
+    order by coalesce(trx_started, now() - interval time second)"""  # noqa: S608 - a constant
 
 
 @cache
@@ -154,6 +163,24 @@ class MysqlSession(Session):
         """Whether the instance has executed all GTIDs in `mark`."""
         subset = f"{TOOL_COMMENT} select gtid_subset(%s, @@global.gtid_executed)"
         return bool(self.run(subset, mark)[0][0])
+
+    def lock_waits(self, most_s: float) -> list[LockWait]:
+        """Return the waits for locks on tables and rows that have lasted up to `most_s`.
+
+        Only the Performance Schema knows a lock's holder, and that is off by default. So the oldest
+        transaction that does not wait is taken for it.
+        """
+        rows = self.run(_BUSY_SESSIONS)
+        holders = [
+            (holder, transaction, statement, bool(is_idle))
+            for waits, _, statement, holder, transaction, is_idle in rows
+            if not waits
+        ]
+        return [
+            LockWait(statement, *holders[0])
+            for waits, waited_s, statement, *_ in rows
+            if waits and holders and waited_s <= most_s
+        ]
 
     def indexes(self, schema: str) -> set[str]:
         """Return the names of the indexes in a schema."""

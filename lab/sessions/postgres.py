@@ -13,7 +13,7 @@ from psycopg.abc import PQGen
 from boreal.engines import POSTGRES
 from boreal.engines.postgres.wal_positions import FLUSH_LSN, INSERT_LSN, REPLAY_LSN
 from boreal.system.environment import own_conninfo
-from lab.sessions.session import CONNECT_TIMEOUT_S, Session, SqlError
+from lab.sessions.session import CONNECT_TIMEOUT_S, LockWait, Session, SqlError
 
 _POLL_S = 0.1
 _COMPLETION_UNKNOWN = "40003"  # PostgreSQL documentation, appendix A
@@ -26,6 +26,15 @@ _RELATIONS = r"""
         and (relname like 'lab\_%' or nspname like 'lab\_%')"""
 _TOPOLOGY_QUERIES = """select pid from pg_stat_activity
     where query ~ 'pg_catalog[.]aurora_replica_status' and pid <> pg_backend_pid()"""
+_LOCK_WAITS = """
+    select w.query, concat('session ', h.pid, ' of ', h.usename, nullif(
+            ' (' || h.application_name || ')', ' ()')),
+        concat(h.pid, h.xact_start), h.query, h.state <> 'active'
+    from pg_stat_activity w join pg_stat_activity h on h.pid = any (pg_blocking_pids(w.pid))
+    where w.wait_event_type = 'Lock' and w.wait_event <> 'advisory'
+        and h.wait_event_type is distinct from 'Lock'
+        and extract(epoch from now() - w.query_start) <= %s
+    order by w.query_start"""
 _CHECK_HEAP = "select blkno, msg from verify_heapam(%s::oid) limit 10"
 _CHECK_INDEX = "select bt_index_check(%s::oid, heapallindexed => true)"
 
@@ -132,6 +141,10 @@ class PostgresSession(Session):
     def has_topology_monitor(self) -> bool:
         """Whether another session's last statement is the topology query of AWS's drivers."""
         return bool(self.run(_TOPOLOGY_QUERIES))
+
+    def lock_waits(self, most_s: float) -> list[LockWait]:
+        """Return the waits for locks on tables and rows that have lasted up to `most_s`."""
+        return [LockWait(*row) for row in self.run(_LOCK_WAITS, most_s)]
 
     def indexes(self, schema: str) -> set[str]:
         """Return the names of the indexes in a schema."""

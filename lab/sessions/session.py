@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from abc import ABC, abstractmethod
-from typing import Any, ClassVar
+from typing import Any, ClassVar, NamedTuple
 
 CONNECT_TIMEOUT_S = 30.0
 """The limit for a connection attempt, however long the session's statements may take."""
@@ -25,6 +25,19 @@ class SqlError(Exception):
     def rolled_back(self) -> bool:
         """Whether the server rolled the transaction back, and the session stays usable."""
         return self.sqlstate.startswith(ROLLED_BACK)
+
+
+class LockWait(NamedTuple):
+    """A statement that waits for a lock, and the session that holds the lock without waiting."""
+
+    statement: str
+    holder: str
+    """A description of the session that holds the lock."""
+    transaction: str
+    """An identifier of the holder's transaction."""
+    holder_statement: str
+    """The holder's present or last statement; empty if the engine does not keep it."""
+    is_idle: bool
 
 
 class Session(ABC):
@@ -109,6 +122,10 @@ class Session(ABC):
     def has_topology_monitor(self) -> bool:
         """Whether another session is seen to poll the list of instances, as AWS's drivers do."""
         return False
+
+    @abstractmethod
+    def lock_waits(self, most_s: float) -> list[LockWait]:
+        """The waits for locks on tables and rows that have lasted up to `most_s`, longest first."""
 
     @abstractmethod
     def indexes(self, schema: str) -> set[str]:

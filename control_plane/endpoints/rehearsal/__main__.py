@@ -33,6 +33,7 @@ from boreal.system.files import allow_open_files
 from boreal.system.syscalls import pidfd_open
 from control_plane.endpoints.clone_endpoints import CatalogWatcher, ClusterEndpoints
 from control_plane.endpoints.listeners import Addresses
+from control_plane.endpoints.rehearsal import switchovers
 from control_plane.endpoints.rehearsal.dns_server import DnsServer
 from control_plane.endpoints.rehearsal.service import Behaviour, RehearsalEndpoints
 from control_plane.endpoints.router import Limits
@@ -102,6 +103,7 @@ async def _serve(options: _Options, behaviour: Behaviour, tls: ssl.SSLContext | 
         # The lab sends this, to close connections while they are idle.
         loop.add_signal_handler(signal.SIGUSR1, cluster.router.tracked.end_writers, "SIGUSR1")
         if options.owner is not None:
+            stack.enter_context(closing(await switchovers.serve(channel, endpoints.switch_over)))
             loop.add_reader(options.owner, cluster.router.stop)
         at = Addresses(host=options.host, port=options.port, reader_port=0)
         catalog = CatalogWatcher(channel, cluster, at, new_cluster, others=False)

@@ -14,9 +14,11 @@ from prometheus_client import Metric
 from boreal.concurrency.tasks import TaskGroup
 from boreal.model.host_names import HostNames
 from boreal.model.loopback import Hosts
+from boreal.names import FORMER_BLUE
 from boreal.observability import logs
 from boreal.observability.metrics import counters, gauge
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+from boreal.types import InstanceName
 from control_plane.endpoints.clone_endpoints import ClusterEndpoints
 from control_plane.endpoints.load_balancing import Route, Routing, Selection
 from control_plane.endpoints.metrics import endpoint_metrics
@@ -53,6 +55,9 @@ class RehearsalEndpoints:
         self._behaviour = behaviour
         self._clock = asyncio.get_running_loop().time
         self._record, self._reader_record = WriterRecord(), ReaderRecord()
+        self._routing = Routing()
+        self._former_blue: Route | None = None
+        """The route to which the names lead during a blue/green switchover."""
         self._gates: list[Gate] = []
         self._silencer: Silencer | None = None
         self._hosts = Hosts(cluster.entry.state.placement.loopback_network)
@@ -104,6 +109,19 @@ class RehearsalEndpoints:
             if self._silencer is not None:
                 self._silencer.close()
 
+    async def switch_over(self, former_blue: Route) -> None:
+        """End all sessions, and let the writer's and the reader's name lead to another cluster's
+        writer for as long as DNS is stale. The sessions that are opened there stay.
+        """
+        self._former_blue = replace(former_blue, instance=InstanceName(FORMER_BLUE), writer=False)
+        try:
+            self._set_routing(self._routing)
+            self._router.tracked.end_all("a blue/green switchover")
+            await asyncio.sleep(self._behaviour.stale_dns_s)
+        finally:
+            self._former_blue = None
+            self._set_routing(self._routing)
+
     def metrics(self) -> Iterator[Metric]:
         """Yield the endpoints' usual metrics, and the counts of stale and silent sessions that show
         how a program copes with a failover.
@@ -143,6 +161,9 @@ class RehearsalEndpoints:
         )
 
     def _set_routing(self, routing: Routing) -> None:
+        self._routing = routing
+        if self._former_blue:
+            routing = replace(routing, routes=(*routing.routes, self._former_blue))
         if not self._behaviour.handover:
             relayed = tuple(replace(route, handover="") for route in routing.routes)
             routing = replace(routing, routes=relayed)
@@ -164,7 +185,7 @@ class RehearsalEndpoints:
         now, stale_s = self._clock(), self._behaviour.stale_dns_s
         self._record = self._record.advanced(router.routes, self._instances(), now, stale_s)
         self._reader_record = self._reader_record.advanced(router.routes, now, stale_s)
-        router.tracked.writer_endpoint = self._record.instance
+        router.tracked.writer_endpoint = FORMER_BLUE if self._former_blue else self._record.instance
         if self._record.instance != before:
             _log.info("the writer endpoint has moved", to=self._record.instance)
         for gate in self._gates:
@@ -196,11 +217,15 @@ class RehearsalEndpoints:
         return tuple({*listed, *(route.instance for route in self._router.routes)})
 
     def _writer(self) -> Selection:
+        if self._former_blue:
+            return Selection(instances=(FORMER_BLUE,))
         if self._record.instance is None:
             return Selection(instances=self._instances(), as_reader=False)
         return Selection(instances=(self._record.instance,))
 
     def _reader(self) -> Selection:
+        if self._former_blue:
+            return self._writer()
         members = self._reader_record.members(self._available_routes(), self._clock())
         return self._one_of(members) or self._writer()
 
