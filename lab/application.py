@@ -47,6 +47,7 @@ _SETUP_TIMEOUT_S = 3600.0
 _QUERY_TIMEOUT_S = 2.0
 _KEPT_BYTES = 4 * 2**20
 _SHOWN_BYTES = 1500
+_LAST_BYTES = 8192
 
 
 class Application:
@@ -132,7 +133,12 @@ class Application:
                 shown_s = timeout.elapsed_s
                 show(self._redactor.text(f"after {shown_s:.0f} s, {error}"))
             time.sleep(_POLL_S)
-        self.processes = ProcessWatch(self._group.id, int(about["port"]), self._redactor)
+        self.processes = ProcessWatch(
+            self._group.id,
+            int(about["port"]),
+            self._redactor,
+            lambda: tail(self._output, self._redactor, _LAST_BYTES),
+        )
         self.processes.take_snapshot()
         time.sleep(LASTING_S)
         self.processes.take_snapshot()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
@@ -22,15 +22,18 @@ _CONNECTION_LOOKS = 20
 class ProcessWatch:
     """Records snapshots of a process group's members, and of their descendants in other groups."""
 
-    def __init__(self, group: int, port: int, redactor: Redactor) -> None:
+    def __init__(
+        self, group: int, port: int, redactor: Redactor, last_output: Callable[[], str] = str
+    ) -> None:
         """Watch the process group `group`, without its leader.
 
-        `port` is the application's endpoint.
+        `port` is the application's endpoint, and `last_output` returns the end of its output.
         """
         self._group, self._port, self._redactor = group, port, redactor
         self._snapshots: list[Snapshot] = []
         self._looks = Counter[int]()
         self._connected: set[int] = set()
+        self._last_output = last_output
         self._exit_codes = ExitCodes()
 
     def take_snapshot(self) -> None:
@@ -45,7 +48,9 @@ class ProcessWatch:
                     found.append(
                         ProcessInfo(pid=process.pid, command=command, is_connected=connected)
                     )
-        self._snapshots.append(Snapshot(at_s=time.monotonic(), processes=found))
+        before = {each.pid for last in self._snapshots[-1:] for each in last.processes}
+        output = self._last_output() if before - {each.pid for each in found} else ""
+        self._snapshots.append(Snapshot(at_s=time.monotonic(), processes=found, output=output))
 
     def snapshots(self, now_s: float) -> Sequence[Snapshot]:
         """Return the snapshots of the application's processes, timed on a clock that now shows
@@ -54,7 +59,8 @@ class ProcessWatch:
         zero_s = time.monotonic() - now_s
         code_of = self._exit_codes.get
         return [
-            Snapshot(
+            replace(
+                each,
                 at_s=each.at_s - zero_s,
                 processes=[replace(x, exit_code=code_of(x.pid)) for x in each.processes],
             )

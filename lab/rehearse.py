@@ -40,7 +40,7 @@ from lab.display import Display
 from lab.experiment import COMMAND, MAX_CLIENTS, Experiment, WorkloadSpec
 from lab.faults.changes import COMMAND_SUCCEEDS
 from lab.faults_spec import MAX_DURATION_S
-from lab.rehearse_results import Outcome, as_junit, conclusion, outcome_of
+from lab.rehearse_results import Outcome, as_junit, conclusion, outcome_of, with_failed_warnings
 from lab.result import Result, VerdictStatus
 from lab.scenarios import PREFIX, SCENARIOS, NotApplicable, Selection
 from lab.verdicts import APPLICATION_RUNS, VERIFIED
@@ -262,7 +262,7 @@ def rehearse(
     report_dir: Path,
     as_json: bool,
     junit: Path | None,
-    fail_on_warning: bool,
+    fail_on_warning: bool,  # noqa: ARG001 - `_run` takes it from the context
 ) -> None:
     """Test whether your application recovers from Aurora's failovers.
 
@@ -324,7 +324,7 @@ def rehearse(
     _check_cluster(options, experiments)
     for directory in (report_dir, *([junit.parent] if junit else ())):
         directory.mkdir(parents=True, exist_ok=True)
-    judge = partial(outcome_of, is_named=bool(scenarios), fails_on_warning=fail_on_warning)
+    judge = partial(outcome_of, is_named=bool(scenarios))
     set_up_spec = replace(application, run=setup) if setup else None
     outcomes: list[Outcome] = []
     try:
@@ -418,6 +418,8 @@ def _run(
                     raise
                 outcome = _void(name, error)
             else:
+                if context.params["fail_on_warning"]:
+                    result = with_failed_warnings(result)
                 outcome = judge(name, result, _save(result, report_dir, deployment))
             progress.status_line(outcome.holds, outcome.summary)
             yield outcome

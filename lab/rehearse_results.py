@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -53,9 +53,20 @@ class Outcome:
         return lines
 
 
-def outcome_of(
-    scenario: str, result: Result, report: Path, *, is_named: bool, fails_on_warning: bool
-) -> Outcome:
+def with_failed_warnings(result: Result) -> Result:
+    """Turn each verdict that has a warning into a failure, unless another has failed already."""
+    if result.holds is VerdictStatus.FAILED:
+        return result
+    verdicts = (
+        replace(each, holds=VerdictStatus.FAILED, summary=f"{each.summary}, with a warning")
+        if any(line.startswith(WARNING) for line in each.evidence)
+        else each
+        for each in result.verdicts
+    )
+    return replace(result, verdicts=tuple(verdicts))
+
+
+def outcome_of(scenario: str, result: Result, report: Path, *, is_named: bool) -> Outcome:
     """Summarize a scenario's run by the first verdict that decided it.
 
     `is_named` says whether --scenario requested it.
@@ -73,9 +84,7 @@ def outcome_of(
     failed = [each for each in result.verdicts if each.holds is VerdictStatus.FAILED]
     warnings = tuple(line for line in evidence if line.startswith(WARNING))
     others_hold = sum(each.holds is not VerdictStatus.PASSED for each in result.verdicts) == 1
-    skipped = not recovery.is_tested and others_hold and not is_named
-    if warnings and fails_on_warning and (holds is VerdictStatus.PASSED or skipped):
-        holds, skipped, summary = VerdictStatus.FAILED, False, f"{summary}, with a warning"
+    skipped = not recovery.is_tested and others_hold and not (is_named or failed)
     # After an exit its last lines are shown, and the frequent errors would only distract.
     has_exited = any(x.expectation == APPLICATION_RUNS and x.evidence for x in failed)
     if failed and not has_exited:

@@ -29,7 +29,6 @@ ENOUGH_HAPPENED = "enough-happened"
 APPLICATION_RUNS = "application-runs"
 VERIFIED = "verified"
 _SHOWN = 5
-_LAST_LINES = 12
 
 
 def judge(
@@ -97,12 +96,11 @@ def application_verdict(exit_: str, output: str = "") -> Verdict:
     `exit_` says how the application exited, and is empty if it has not. After an exit, the end of
     its `output` is the evidence.
     """
-    lines = last_lines(output, _LAST_LINES) if exit_ else []
     return Verdict(
         expectation=APPLICATION_RUNS,
         holds=VerdictStatus.FAILED if exit_ else VerdictStatus.PASSED,
         summary=f"the application ended with {exit_}" if exit_ else "it ran until the end",
-        evidence=("its output ends with:", *(f"  {x}" for x in lines)) if lines else (),
+        evidence=last_lines(output, "its output ends with:") if exit_ else (),
     )
 
 

@@ -59,6 +59,8 @@ class Sample:
     symptoms: Symptoms
     rows: int = 0
     """The approximate number of rows that writers have inserted or updated."""
+    unreachable: frozenset[str] = frozenset()
+    """The instances that did not answer, or had ended the sampler's session."""
     sessions: frozenset[str] = frozenset()
     """The writer's present sessions, of all clients."""
     holdings: frozenset[Holding] = frozenset()
@@ -112,13 +114,15 @@ class Observation:
         """Whether the application had opened a session on one of `lost_readers` by `fault_s`."""
         return bool(self.symptoms_at(fault_s).opened.keys() & self.lost_readers)
 
-    def has_reconnected_to_read(self, fault_s: float) -> bool:
-        """Whether the application has connected to the reader endpoint, or to one of
-        `lost_readers`, since `fault_s`.
+    def lacks_reconnection(self, fault_s: float) -> bool:
+        """Whether one of `lost_readers` has ended its sessions, and the application has connected
+        neither to it nor to the reader endpoint since `fault_s`.
         """
         then, now = self.symptoms_at(fault_s), self.samples[-1].symptoms
-        return now.reader_connections > then.reader_connections or any(
-            now.opened.get(name, 0) > then.opened.get(name, 0) for name in self.lost_readers
+        return (
+            any(sample.unreachable & self.lost_readers for sample in self.samples)
+            and now.reader_connections == then.reader_connections
+            and all(now.opened.get(name) == then.opened.get(name) for name in self.lost_readers)
         )
 
     @property

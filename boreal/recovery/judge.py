@@ -232,7 +232,7 @@ def _unconfirmed_reads(seen: Observation, fault_s: float) -> Judgement | None:
     if not seen.had_used_lost_reader(fault_s):
         summary = f"nothing was tested: the application had no session on the reader {readers}"
         return Judgement(VerdictStatus.VOID, summary, is_tested=False)
-    if seen.has_reconnected_to_read(fault_s):
+    if not seen.lacks_reconnection(fault_s):
         return None
     return Judgement(
         VerdictStatus.VOID,

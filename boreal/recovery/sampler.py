@@ -123,6 +123,7 @@ class Sampler:
                 rows=rows,
                 aws_statements=aws_statements,
                 symptoms=symptoms,
+                unreachable=frozenset(errors),
                 sessions=frozenset(sessions),
                 holdings=frozenset(holdings),
             )

@@ -12,8 +12,10 @@ import signal
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from itertools import pairwise
 
 from lab.process_group import describe_exit
+from lab.report.application_errors import last_lines
 from lab.result import WARNING, Verdict, VerdictStatus
 
 LASTING_S = 1.0
@@ -48,6 +50,8 @@ class Snapshot:
 
     at_s: float
     processes: Sequence[ProcessInfo]
+    output: str = ""
+    """The end of the application's output, if a process has ended since the last snapshot."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,6 +61,8 @@ class LostProcess:
     process: ProcessInfo
     was_the_last: bool
     """Whether no other process of its kind is left. If one is, a pool may just have shrunk."""
+    output: str = ""
+    """The end of the application's output when the process had ended."""
 
 
 def find_lost(snapshots: Sequence[Snapshot], fault_s: float) -> list[LostProcess]:
@@ -73,18 +79,21 @@ def find_lost(snapshots: Sequence[Snapshot], fault_s: float) -> list[LostProcess
     lacking = Counter(kinds.values()) - present
     running = {process.pid for snapshot in snapshots[-1:] for process in snapshot.processes}
     connected = {process.kind for process in expected if process.is_connected}
-    ended: dict[int, ProcessInfo] = {}  # the latest first, since it says why none like it is left
-    for snapshot in reversed(snapshots):
+    # The latest comes first, since it says why none like it is left.
+    ended: dict[int, tuple[ProcessInfo, str]] = {}
+    for after, snapshot in pairwise(reversed(snapshots)):
         for process in snapshot.processes:
             if process.pid not in running:
-                ended.setdefault(process.pid, process)
+                ended.setdefault(process.pid, (process, after.output))
     lost = []
-    for process in ended.values():
+    for process, output in ended.values():
         if lacking[kind := kinds.get(process.pid, process.kind)]:
             lacking[kind] -= 1
             if process.exit_code not in _INTENDED_EXITS:
                 named = replace(process, is_connected=process.is_connected or kind in connected)
-                lost.append(LostProcess(process=named, was_the_last=not present[kind]))
+                lost.append(
+                    LostProcess(process=named, was_the_last=not present[kind], output=output)
+                )
     return lost
 
 
@@ -106,7 +115,8 @@ def with_lost(verdict: Verdict, lost: Sequence[LostProcess]) -> Verdict:
     for each in lost:
         if each.was_the_last and each.process.is_connected:
             summary = f"a process that used the database has ended for good: {_name(each)}"
-            return replace(verdict, holds=VerdictStatus.FAILED, summary=summary)
+            lines = last_lines(each.output, "the output at that time ends with:")
+            return replace(verdict, holds=VerdictStatus.FAILED, summary=summary, evidence=lines)
     warnings = (f"{WARNING}a process has ended for good: {_name(each)}" for each in lost[:_SHOWN])
     return replace(verdict, evidence=tuple(warnings))
 

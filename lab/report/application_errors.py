@@ -17,6 +17,7 @@ _COLOUR: Final = re.compile(r"\x1b\[[0-9;]*m")
 _VARYING: Final = re.compile(r"\d[0-9a-f-]*")
 """The pattern of times, ports and ids, in which the lines of one error differ."""
 _MAX_CHARACTERS: Final = 400
+_LAST_LINES: Final = 12
 
 
 def frequent_errors(output: str, most: int) -> list[tuple[str, int]]:
@@ -31,17 +32,18 @@ def frequent_errors(output: str, most: int) -> list[tuple[str, int]]:
     return [(firsts[kind], count) for kind, count in counts.most_common(most)]
 
 
-def last_lines(output: str, most: int) -> list[str]:
-    """The last lines that are not blank.
+def last_lines(output: str, heading: str) -> tuple[str, ...]:
+    """Quote the last lines that are not blank, below a heading; nothing if there are none.
 
     The last error comes first if a long stack trace has pushed it out of them.
     """
     cleaned = (_COLOUR.sub("", line)[:_MAX_CHARACTERS].rstrip() for line in output.splitlines())
     lines = list(filter(None, cleaned))
     errors = [index for index, line in enumerate(lines) if _is_error(line)]
-    if errors and errors[-1] < len(lines) - most:
-        return [lines[errors[-1]], "...", *lines[-most:]]
-    return lines[-most:]
+    shown = lines[-_LAST_LINES:]
+    if errors and errors[-1] < len(lines) - _LAST_LINES:
+        shown = [lines[errors[-1]], "...", *shown]
+    return (heading, *(f"  {line}" for line in shown)) if shown else ()
 
 
 def _is_error(line: str) -> bool:

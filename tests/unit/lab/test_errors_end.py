@@ -45,6 +45,7 @@ def _seen(
     reads=lambda _: 0,
     holdings=lambda _: (),
     survivors=(),
+    unreachable=("db-1",),
     **others,
 ):
     """Each counter is a function of the time."""
@@ -64,6 +65,7 @@ def _seen(
             aws_statements=aws(at_s),
             symptoms=replace(symptoms, reader_connections=reads(at_s)),
             rows=rows(at_s),
+            unreachable=frozenset(unreachable if at_s == 3 else ()),
             holdings=frozenset(holdings(at_s)),
             sessions=frozenset((*survivors, *(each.session for each in holdings(at_s)))),
         )
@@ -99,6 +101,7 @@ def _one_client_keeps_failing(client, at_s):
         _seen(connections=0, at_writer=0, aws=_until(99)),
         _seen(commits=lambda at_s: at_s, counts_writes=True),
         _seen(commits=_until(0), lost_readers=frozenset({"db-1"}), reads=_until(3)),
+        _seen(lost_readers=frozenset({"db-1"}), unreachable=()),
     ],
 )
 def test_errors_that_end_in_time_pass(seen):

@@ -27,6 +27,7 @@ def _snapshots(*lives, connected=True, codes=None):
     return [
         Snapshot(
             at_s=at_s,
+            output=f"line {at_s}",
             processes=[
                 ProcessInfo(
                     pid=pid,
@@ -69,6 +70,7 @@ def test_the_last_worker_fails_the_run_if_it_used_the_database(last_s):
     assert not is_complete(snapshots, 2)
     assert _verdict(snapshots).holds is VerdictStatus.FAILED
     assert "`worker`, pid 2" in _verdict(snapshots).summary
+    assert _verdict(snapshots).evidence[-1] == f"  line {last_s + 1}"
 
 
 @pytest.mark.parametrize(("command", "connected"), [("worker", False), ("web", True)])

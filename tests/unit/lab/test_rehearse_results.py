@@ -13,7 +13,7 @@ from click.testing import CliRunner
 from lab import rehearse
 from lab.checkers.causes import SESSIONS_HANG
 from lab.history import Operation, Outcome
-from lab.rehearse_results import as_junit, conclusion, outcome_of
+from lab.rehearse_results import as_junit, conclusion, outcome_of, with_failed_warnings
 from lab.report import render
 from lab.result import Recovery, Result, Verdict, VerdictStatus
 from lab.verdicts import application_verdict
@@ -47,7 +47,8 @@ def _result(first, second=PASSED, evidence=(), recovery=None, operations=()):
 
 
 def _outcome(result, *, is_named=False, strict=False):
-    return outcome_of("reboot", result, Path("r.html"), is_named=is_named, fails_on_warning=strict)
+    result = with_failed_warnings(result) if strict else result
+    return outcome_of("reboot", result, Path("r.html"), is_named=is_named)
 
 
 def test_lost_writes_fail_a_scenario_whose_checks_recovered():
