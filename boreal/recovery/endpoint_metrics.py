@@ -38,7 +38,7 @@ def symptoms_of(samples: Sequence[Sample]) -> Symptoms | None:
     opened = (x for x in samples if x.name == "boreal_endpoint_instance_sessions_total")
     return Symptoms(
         connections=total("connections_total"),
-        reader_connections=total("reader_connections_total"),
+        reader_connections=total("reader_uses_total"),
         stale_sessions=total("stale_sessions"),
         silent_sessions=total("silent_sessions"),
         held_silent_sessions=total("held_silent_sessions"),

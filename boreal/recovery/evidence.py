@@ -33,7 +33,7 @@ class Symptoms:
     connections: int
     """The number of connections that the application has opened in all."""
     reader_connections: int = 0
-    """The number of those that it has made to the reader endpoint."""
+    """How often it has looked up the reader endpoint's name, or connected to its address."""
     stale_sessions: int
     """The number of open sessions that the writer endpoint led to a reader."""
     silent_sessions: int

@@ -16,7 +16,7 @@ from boreal.model.host_names import HostNames
 from boreal.model.loopback import Hosts
 from boreal.names import FORMER_BLUE
 from boreal.observability import logs
-from boreal.observability.metrics import counters, gauge
+from boreal.observability.metrics import counter, counters, gauge
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.types import InstanceName
 from control_plane.endpoints.clone_endpoints import ClusterEndpoints
@@ -58,6 +58,7 @@ class RehearsalEndpoints:
         self._routing = Routing()
         self._former_blue: Route | None = None
         """The route to which the names lead during a blue/green switchover."""
+        self._reader_lookups = 0
         self._gates: list[Gate] = []
         self._silencer: Silencer | None = None
         self._hosts = Hosts(cluster.entry.state.placement.loopback_network)
@@ -147,11 +148,11 @@ class RehearsalEndpoints:
             "Open sessions on the writer.",
             self._router.tracked.at_writer,
         )
-        yield counters(
-            "boreal_endpoint_reader_connections_total",
-            "Connections to the reader endpoint, wherever it led them.",
-            (),
-            [((), sum(gate.accepted for gate in self._gates if gate.members == self._reader))],
+        accepted = sum(gate.accepted for gate in self._gates if gate.members == self._reader)
+        yield counter(
+            "boreal_endpoint_reader_uses_total",
+            "Look-ups of the reader endpoint's name, and connections to its own address.",
+            self._reader_lookups + accepted,
         )
         yield counters(
             "boreal_endpoint_instance_sessions_total",
@@ -206,6 +207,8 @@ class RehearsalEndpoints:
         }
 
     def _instance_at(self, host: str) -> str | None:
+        """Resolve an endpoint for a DNS answer. The client then connects to that instance."""
+        self._reader_lookups += host == self._hosts.reader
         members = self._by_host().get(host, Selection)()
         return members.instances[0] if len(members.instances) == 1 else None
 

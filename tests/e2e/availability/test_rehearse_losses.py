@@ -9,7 +9,12 @@ from tests.e2e.local import local_cluster
 from tests.support.lab.rehearsals import COUNTED, rehearsing
 from tests.support.services import needs
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(900), needs("curl")]
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.timeout(900),
+    needs("curl"),
+    pytest.mark.expects("restart", "failover"),
+]
 
 _OPTIONS = ("--rate=5", "--stale-dns=2s", "--check-timeout=10s", "--start-timeout=2min")
 
