@@ -36,7 +36,7 @@ from boreal.client.control import RemoteCluster, connect
 from boreal.engines import MYSQL, POSTGRES
 from boreal.engines.majors import MAJORS
 from boreal.errors import BadUsage, BorealError, NotNow, UnknownOutcome, Unreachable
-from boreal.local import aws, cluster
+from boreal.local import aws, cluster, master_login
 from boreal.local import warehouse as local_warehouse
 from boreal.local.fleet import ENGINE
 from boreal.local.master_key import ensure_key_of
@@ -191,6 +191,7 @@ def _local(data_dir: Path) -> tuple[RemoteCluster, Deployment]:
         ensure_master_key=partial(ensure_key_of, data_dir),
         warehouse_address=partial(local_warehouse.address, data_dir),
         start_warehouse=partial(local_warehouse.ensure, data_dir),
+        store_master_login=partial(master_login.store, data_dir),
         proxy_network=LoopbackProxies(fleet),
         proxy_runtime=DetachedProxies(fleet.directory),
         credential_faults=lambda name: CredentialFaults.of_cluster(

@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
-from aws_api import notifications, sts
+from aws_api import notifications, rehearsal_addresses, sts
 from aws_api.autoscaling.alarms import PolicyAlarms
 from aws_api.autoscaling.scaler import Scaler
 from aws_api.autoscaling.service import AutoScaling
@@ -129,6 +129,8 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
             handlers[name] = table.checked(name, handlers[name], context.like_aurora)
         for name in ("iam", "rds", "secretsmanager"):
             handlers[name] = partial(proxies.following, handlers[name])
+        for name in ("rds", "secretsmanager"):
+            handlers[name] = partial(rehearsal_addresses.redirected, context, handlers[name])
         loops: list[Loop] = [
             partial(reconciler.watch_catalog, context),
             partial(reconciler.watch_archive, context),

@@ -29,15 +29,17 @@ def connection_string(
     password: str = "",
     *,
     user: str = MASTER_USER,
+    database: str = "",
     authority: Path | None = None,
 ) -> str:
-    """The URL by which `user` connects to the engine's default database.
+    """The URL by which `user` connects to `database`, by default the engine's.
 
     `authority` is the certificate that has signed the server's, as a path on the client's machine.
     Without it the URL has no query.
     """
     login = quote(user, safe="") + (f":{quote(password, safe='')}" if password else "")
-    url = f"{_SCHEMES[engine]}://{login}@{host}:{port}/{DATABASES[engine]}"
+    path = quote(database or DATABASES[engine], safe="")
+    url = f"{_SCHEMES[engine]}://{login}@{host}:{port}/{path}"
     if authority is None:
         return url
     file = str(authority.absolute())

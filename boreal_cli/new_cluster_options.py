@@ -84,7 +84,7 @@ def new_cluster_options(verb: Callable[..., Any]) -> Callable[..., Any]:
 
     @wraps(verb)
     def run(*arguments: Any, **options: Any) -> Any:
-        from boreal.operations.new_cluster import NewCluster  # loads gRPC
+        from boreal.operations.new_cluster import NewCluster
 
         given = {name: options.pop(name) for name in _OPTIONS}
         engine, settings = given["engine"] or POSTGRES, given.pop("settings")

@@ -19,6 +19,7 @@ from pathlib import Path
 from boreal.errors import BorealError, InvalidToken
 from boreal.observability import logs
 from boreal.security.access_keys import AccessKeys
+from boreal.system import private_ports
 from boreal.system.accounts import Account
 from boreal.system.credential_faults import CredentialFaults
 from compute_node.cluster_view import ClusterView
@@ -57,16 +58,20 @@ def checker(
     keys = AccessKeys(config.access_keys) if config.access_keys else None
 
     async def check(token: str, role: str) -> None:
+        names = view().host_names
+        if config.credential_faults:
+            usual = (*config.known_as, *names)
+            names = (*names, *private_ports.addresses(config.credential_faults, usual))
         issued = _ISSUED_KEY.search(token)
         if issued and not (keys and keys.secret_of(issued[1])):
-            await ask_service(token, role, view().host_names)
+            await ask_service(token, role, names)
         elif keys:
             # Its import takes 0.2 s, which neither a start nor a commit should wait for.
             if _TOKEN_MODULE not in sys.modules:
                 await asyncio.to_thread(importlib.import_module, _TOKEN_MODULE)
             from boreal.security import iam_token
 
-            addresses = (*config.known_as, *view().host_names)
+            addresses = (*config.known_as, *names)
             iam_token.check(token, role, addresses, keys.secret_of, datetime.now(UTC))
             if not await _admits_tokens(view):
                 raise InvalidToken(iam_token.DISABLED)

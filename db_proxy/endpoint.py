@@ -6,10 +6,12 @@ import asyncio
 import secrets
 import ssl
 import time
-from collections import deque
+from collections import Counter, deque
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
+from boreal.engines import POSTGRES
+from boreal.engines.sql_text import Dialect, tokenized
 from boreal.rpc.generated.proxy_pb2 import ProxyConfig, ProxyEvent
 from db_proxy.connection import Connection, Key, Server
 from db_proxy.credentials import Credentials
@@ -22,6 +24,8 @@ SESSION_IDS: Final = range(1 << 30, 1 << 31)
 """The range of session ids, which clients take for process or thread ids. The database's own ids
 are lower.
 """
+_PINNING_STATEMENTS: Final = 50
+_STATEMENT_CHARACTERS: Final = 200
 _EVENTS: Final = 200
 """The most log events that are kept for one report to the AWS API. Older ones are dropped."""
 
@@ -58,6 +62,10 @@ class Shared:
     """The current monotonic time, updated every quarter of a second."""
     sessions: dict[int, ClientSession] = field(default_factory=dict)
     events: deque[ProxyEvent] = field(default_factory=lambda: deque(maxlen=_EVENTS))
+    logins: int = 0
+    """The number of sessions since the proxy's start."""
+    pins: Counter[tuple[str, str]] = field(default_factory=Counter)
+    """The number of sessions that were pinned, by the reason and the statement."""
     logged_refusals: set[str] = field(default_factory=set)
     """The refusals of AWS that have been logged instead of enforced."""
     _last_id: int = field(default_factory=lambda: secrets.randbelow(len(SESSION_IDS)))
@@ -68,6 +76,14 @@ class Shared:
         while SESSION_IDS[self._last_id % len(SESSION_IDS)] in self.sessions:
             self._last_id += 1
         return SESSION_IDS[self._last_id % len(SESSION_IDS)]
+
+    def count_pin(self, reason: str, statement: str) -> None:
+        """Count a pinned session. The statement's literals may be secret, and are left out."""
+        dialect = Dialect.POSTGRES if self.config.engine == POSTGRES else Dialect.MYSQL
+        key = reason, tokenized(statement, dialect)[:_STATEMENT_CHARACTERS].strip()
+        if key not in self.pins and len(self.pins) >= _PINNING_STATEMENTS:
+            key = "Other statements", ""
+        self.pins[key] += 1
 
     def log(self, level: str, text: str, listener: str = "") -> None:
         """Add a line to the proxy's log group, escaped so that a user's text cannot start another

@@ -16,6 +16,7 @@ from boreal.engines import MYSQL, POSTGRES
 from boreal.observability import logs
 from boreal.rpc.generated.proxy_pb2 import (
     ListenerReport,
+    PinReport,
     PoolReport,
     ProxyConfig,
     ProxyListener,
@@ -335,6 +336,11 @@ class Proxy:
             writer=writer,
             readers=readers,
             events=events,
+            sessions=shared.logins,
+            pins=[
+                PinReport(reason=reason, statement=statement, sessions=count)
+                for (reason, statement), count in shared.pins.items()
+            ],
         )
 
 

@@ -124,6 +124,7 @@ class Session[S: Server](ABC):
         client = self._client
         if not client.is_closed:
             self.endpoint.shared.sessions[self.id] = self
+            self.endpoint.shared.logins += 1
             client.on_data, client.on_lost = self._from_client, self.close
             client.on_drained = self._client_drained
             self._from_client(client.take_buffered())
@@ -317,10 +318,12 @@ class Session[S: Server](ABC):
         if self.is_pinned:
             return
         self.is_pinned = True
+        shown = text_of(statement[:_LOGGED_BYTES].rstrip(bytes(1)))
+        self.endpoint.shared.count_pin(reason, shown)
         text = (
             "The client session was pinned to its database connection for the remainder of the "
             f"session. Reason: {reason}."
         )
         if statement and self.endpoint.shared.config.debug_logging:
-            text += f" Statement: {text_of(statement[:_LOGGED_BYTES].rstrip(bytes(1)))!r}"
+            text += f" Statement: {shown!r}"
         self.endpoint.log("WARN", self.id, text)

@@ -29,6 +29,7 @@ from lab.application_spec import ApplicationSpec
 from lab.checkers.lost_processes import LASTING_S, is_complete
 from lab.process_group import SHELL, ProcessGroup, describe_exit, tail
 from lab.process_watch import ProcessWatch
+from lab.proxy_use import ProxyUse
 from lab.redaction import Redactor
 from lab.sessions import retrying
 from lab.workloads.command import ID_VARIABLE, Command
@@ -65,7 +66,9 @@ class Application:
         metrics_port: int,
         redactor: Redactor,
         data_dir: Path,
+        proxy: str = "",
     ) -> None:
+        self._proxy = ProxyUse(data_dir, proxy) if proxy else None
         self._group, self._output, self._metrics_port = group, output, metrics_port
         self._redactor = redactor
         self._credentials, self._started_at = CredentialFaults.of_cluster(data_dir), time.time()
@@ -99,7 +102,8 @@ class Application:
 
         Returns None if the endpoints do not answer.
         """
-        return symptoms_of(self._metrics())
+        found = symptoms_of(self._metrics())
+        return self._proxy.added_to(found) if found and self._proxy else found
 
     def _metrics(self) -> list[Sample]:
         return scrape(self._metrics_port)
@@ -133,9 +137,10 @@ class Application:
                 shown_s = timeout.elapsed_s
                 show(self._redactor.text(f"after {shown_s:.0f} s, {error}"))
             time.sleep(_POLL_S)
+        ports = {int(about["port"]), *(self._proxy.ports if self._proxy else ())}
         self.processes = ProcessWatch(
             self._group.id,
-            int(about["port"]),
+            ports,
             self._redactor,
             lambda: tail(self._output, self._redactor, _LAST_BYTES),
         )
@@ -217,7 +222,7 @@ def started(
     command = through_exec(spec, data_dir, f"--metrics-port={metrics_port}")
     with tempfile.TemporaryFile() as output, ProcessGroup(command, output) as group:
         try:
-            application = Application(group, output, metrics_port, redactor, data_dir)
+            application = Application(group, output, metrics_port, redactor, data_dir, spec.proxy)
             application.await_ready(checks, spec, show)
             yield application
         finally:
@@ -232,7 +237,7 @@ def set_up(spec: ApplicationSpec, data_dir: Path, log: Path) -> None:
     redactor = Redactor(state_dir=data_dir)
     with tempfile.TemporaryFile() as output:
         try:
-            with ProcessGroup(through_exec(spec, data_dir), output) as group:
+            with ProcessGroup(through_exec(spec, data_dir, "--no-redirect"), output) as group:
                 code = group.process.wait(_SETUP_TIMEOUT_S)
         except subprocess.TimeoutExpired:
             what = f"the set-up command did not end within {_SETUP_TIMEOUT_S:.0f} s"
@@ -256,6 +261,7 @@ def through_exec(spec: ApplicationSpec, data_dir: Path, *options: str) -> Sequen
         *(f"--stale-dns={spec.stale_dns_s}", *options),
         *(("--silent",) if spec.silent else ()),
         *(("--addresses",) if spec.addresses else ()),
+        *((f"--proxy={spec.proxy}",) if spec.proxy else ()),
         *("--", *_arguments(spec.run)),
     )
 

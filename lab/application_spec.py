@@ -21,6 +21,8 @@ class ApplicationSpec:
     stale_dns_s: float = DEFAULT_STALE_DNS_S
     silent: bool = False
     addresses: bool = False
+    proxy: str = ""
+    """The RDS Proxy that the application connects through; empty for none."""
     start_timeout_s: float = DEFAULT_START_TIMEOUT_S
     """How long the application may take to start, that is, until the command workloads succeed."""
     closes_idle_sessions: bool = False

@@ -6,10 +6,9 @@ import asyncio
 import os
 import shutil
 import stat
-import subprocess
 import tempfile
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from boreal.concurrency import locks
@@ -20,13 +19,12 @@ from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.data_dir import delete_files
 from boreal.local.fleet import ENGINE
 from boreal.local.ports import free_ports
-from boreal.local.processes import LocalProcesses
-from boreal.names import CONTROL, INSTANCE_NAMES
-from boreal.operations import like_aurora
+from boreal.names import INSTANCE_NAMES
+from boreal.operations import lifecycle, like_aurora
 from boreal.operations.lifecycle import bring_up, take_down
 from boreal.operations.new_cluster import NewCluster
 from boreal.operations.up_options import UpOptions
-from boreal_launcher import AS_MODULE
+from boreal.system import watchdog
 from lab import runner
 from lab.backup_check import archive_of
 from lab.deployments import container_needs, regions_setup
@@ -42,7 +40,6 @@ from lab.faults.clock import WallClock
 from lab.faults.disk_image import DiskImage
 from lab.faults.journal import Journal
 from lab.faults_spec import FaultKind
-from lab.process_group import SHELL
 from lab.regions_spec import RegionsSpec
 from lab.roles import topology_of
 from lab.sessions import retrying
@@ -55,7 +52,6 @@ It is on a real disk, unlike /tmp on many machines, and accessible to the server
 _ARCHIVE_TIMEOUT_S = 1.0
 _PREFIX = "boreal-lab-"
 _LOCK = Path("run/experiment.lock")
-_WATCHDOG = 'read -r _; [ -d "$0" ] && exec "$@"'
 
 
 @contextmanager
@@ -130,7 +126,7 @@ def _settings(experiment: Experiment) -> list[str]:
 @contextmanager
 def _temporary_directory(display: Display) -> Iterator[Path]:
     directory = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=_PARENT_DIR))
-    with _exclusive(directory), _watchdog(directory):
+    with _exclusive(directory), _watched(directory):
         try:
             directory.chmod(0o755)  # for the servers' account
             yield directory
@@ -139,22 +135,17 @@ def _temporary_directory(display: Display) -> Iterator[Path]:
                 discard(directory)
 
 
-def _watchdog(directory: Path) -> subprocess.Popen[bytes]:
-    """Start a process that deletes the temporary cluster if the lab is killed.
-
-    The process notices that when its standard input closes.
-    """
-    return subprocess.Popen(
-        [*SHELL, _WATCHDOG, directory, *AS_MODULE, "lab", "undo"],
-        stdin=subprocess.PIPE,
-        stdout=subprocess.DEVNULL,
-        stderr=subprocess.DEVNULL,
-        start_new_session=True,
-    )
+@contextmanager
+def _watched(directory: Path) -> Iterator[None]:
+    """Have a watchdog delete the temporary cluster if the lab is killed within the block."""
+    reader, writer = os.pipe()
+    with open(reader, "rb"), open(writer, "wb"):  # noqa: PTH123
+        watchdog.start(reader, directory, "lab", "undo")
+        yield
 
 
 @contextmanager
-def existing(data_dir: Path, experiment: Experiment, display: Display) -> Iterator[Deployment]:
+def existing(data_dir: Path, experiment: Experiment, display: Display) -> Iterator[LocalDeployment]:
     """Lock a running local cluster for an experiment. Raises BadUsage if it has too few readers."""
     config = cluster.load(data_dir)
     if experiment.like_aurora is not None:
@@ -320,11 +311,7 @@ def discard(directory: Path) -> None:
     for region in regions_setup.directories(directory):
         discard(region)
     DiskImage(directory).kill_processes()  # its mount ends with them
-    processes = LocalProcesses(directory)
-    # The control plane first: it would restart the others.
-    for name in sorted(processes.names(), key=lambda name: name != CONTROL):
-        with suppress(BadUsage):  # not running
-            processes.kill(name)
+    lifecycle.discard(directory)
     take_down(directory)
     delete_files(directory)  # removes the lock last, so an interrupted removal is found again
     if directory.exists():  # a disk image, an archive, or what a killed `up` has left

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
@@ -23,13 +23,17 @@ class ProcessWatch:
     """Records snapshots of a process group's members, and of their descendants in other groups."""
 
     def __init__(
-        self, group: int, port: int, redactor: Redactor, last_output: Callable[[], str] = str
+        self,
+        group: int,
+        ports: Container[int],
+        redactor: Redactor,
+        last_output: Callable[[], str] = str,
     ) -> None:
         """Watch the process group `group`, without its leader.
 
-        `port` is the application's endpoint, and `last_output` returns the end of its output.
+        `ports` are those of the application's endpoints. `last_output` returns its last output.
         """
-        self._group, self._port, self._redactor = group, port, redactor
+        self._group, self._ports, self._redactor = group, ports, redactor
         self._snapshots: list[Snapshot] = []
         self._looks = Counter[int]()
         self._connected: set[int] = set()
@@ -86,6 +90,6 @@ class ProcessWatch:
         self._looks[process.pid] += 1
         if process.pid not in self._connected and self._looks[process.pid] <= _CONNECTION_LOOKS:
             connections = process.net_connections("tcp")
-            if any(each.raddr and each.raddr.port == self._port for each in connections):
+            if any(each.raddr and each.raddr.port in self._ports for each in connections):
                 self._connected.add(process.pid)
         return process.pid in self._connected

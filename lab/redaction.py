@@ -18,7 +18,7 @@ from urllib.parse import unquote, urlsplit
 from psycopg.conninfo import conninfo_to_dict
 
 from boreal.engines import MYSQL
-from boreal.local import aws, cluster
+from boreal.local import aws, cluster, master_login
 from lab.result import Result
 from lab.sessions import engine_of
 
@@ -105,5 +105,7 @@ class Redactor:
         if self.state_dir and (self.state_dir / "cluster.json").exists():
             config = cluster.load(self.state_dir)
             yield from (config.password, config.fleet.master_password)
+            if login := master_login.read(self.state_dir):
+                yield login.password
             if service := aws.find(config.fleet.directory):
                 yield service.secret_key

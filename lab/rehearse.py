@@ -7,7 +7,6 @@ import shlex
 import shutil
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack
 from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
@@ -17,12 +16,12 @@ from rich.console import Console
 
 from boreal.client.durations import parse_seconds
 from boreal.errors import BadUsage, BorealError
-from boreal.local import cluster
-from boreal.operations import clusters, stored_writes
+from boreal.operations import stored_writes
+from boreal.operations.aws_traffic import api_metrics
 from boreal.operations.interrupt import interrupt_on_termination
 from boreal.operations.new_cluster import NewCluster
 from boreal_cli.common import Verbs, not_empty, on_command_line
-from boreal_cli.new_cluster_options import new_cluster_options, refuse_new_cluster_options
+from boreal_cli.new_cluster_options import new_cluster_options
 from lab import (
     application_spec,
     artifacts,
@@ -30,19 +29,18 @@ from lab import (
     runner,
     stored_ids,
 )
-from lab.application import set_up
 from lab.application_spec import ApplicationSpec
 from lab.checkers import errors_end
-from lab.deployment_options import DeploymentOptions
 from lab.deployments.deployment import Deployment
-from lab.deployments.local import LocalDeployment
 from lab.display import Display
 from lab.experiment import COMMAND, MAX_CLIENTS, Experiment, WorkloadSpec
 from lab.faults.changes import COMMAND_SUCCEEDS
 from lab.faults_spec import MAX_DURATION_S
+from lab.proxy_pinning import pinning
+from lab.rehearse_cluster import ClusterChoice, where
 from lab.rehearse_results import Outcome, as_junit, conclusion, outcome_of, with_failed_warnings
 from lab.result import Result, VerdictStatus
-from lab.scenarios import PREFIX, SCENARIOS, NotApplicable, Selection
+from lab.scenarios import SCENARIOS, NotApplicable, Selection, check_readers
 from lab.verdicts import APPLICATION_RUNS, VERIFIED
 from lab.workloads.command import MAX_TIMEOUT_S, STORED_IDS_OPTION
 
@@ -141,10 +139,12 @@ def main() -> None:
 )
 @click.option(
     "--setup",
+    "setups",
+    multiple=True,
     metavar="SHELL-COMMAND",
-    callback=not_empty,
     help="Run this shell command once before the scenarios, with the application's variables. Use "
-    "it for migrations.",
+    "it for migrations, or for Terraform: if it creates a cluster, all that follows uses that one. "
+    "You can repeat this option.",
 )
 @click.option(
     "--during",
@@ -176,9 +176,14 @@ def main() -> None:
     metavar="NAME",
     callback=not_empty,
     help="Use this cluster, such as `main` or a clone, of the fleet in --data-dir or in the "
-    "default data directory.",
+    "default data directory. It can also be one that --setup creates.",
 )
 @new_cluster_options
+@click.option(
+    "--no-proxy",
+    is_flag=True,
+    help="Connect the application directly, although the cluster has an RDS Proxy.",
+)
 @_duration(
     "stale-dns",
     application_spec.DEFAULT_STALE_DNS_S,
@@ -246,13 +251,14 @@ def rehearse(
     database: str | None,
     verify: str | None,
     stored_timeout_s: float,
-    setup: str | None,
+    setups: tuple[str, ...],
     during: str | None,
     scenarios: tuple[str, ...],
     within_s: float,
     data_dir: Path | None,
     cluster_name: str | None,
     new: NewCluster,
+    no_proxy: bool,
     stale_dns_s: float,
     addresses: bool,
     clients: int,
@@ -281,13 +287,7 @@ def rehearse(
     """
     if database and not stored_query:
         raise BadUsage("--database is for the query of --stored-ids; give that too")
-    if not all(map(str.strip, checks)):
-        raise BadUsage("--check is empty; give a command such as 'curl -f localhost:8000/orders'")
-    if not shutil.which(command[0]):
-        raise BadUsage(
-            f"{command[0][:200]!r} is not a program on PATH, or is not executable. For a shell "
-            "command, write: -- sh -c 'COMMAND'"
-        )
+    _check_commands(command, checks, setups)
     application = ApplicationSpec(
         run=shlex.join(command),
         stale_dns_s=stale_dns_s,
@@ -320,15 +320,20 @@ def rehearse(
         )
         for name in scenarios or SCENARIOS
     }
-    options = DeploymentOptions(data_dir=data_dir, cluster=cluster_name)
-    _check_cluster(options, experiments)
+    options, created = where(data_dir, cluster_name, has_setup=bool(setups))
     for directory in (report_dir, *([junit.parent] if junit else ())):
         directory.mkdir(parents=True, exist_ok=True)
     judge = partial(outcome_of, is_named=bool(scenarios))
-    set_up_spec = replace(application, run=setup) if setup else None
+    choice = ClusterChoice(
+        existing=options,
+        new=new,
+        setups=[replace(application, run=each) for each in setups],
+        created=created,
+        uses_proxy=not no_proxy,
+    )
     outcomes: list[Outcome] = []
     try:
-        outcomes.extend(_run(experiments, options, new, report_dir, set_up_spec, judge))
+        outcomes.extend(_run(experiments, choice, report_dir, judge))
     except BorealError as error:
         outcomes += (_void(name, error) for name in list(experiments)[len(outcomes) :])
         _publish(outcomes, junit, as_json=as_json)
@@ -340,6 +345,18 @@ def rehearse(
             click.echo("Writes that were lost or doubled during a fault show with --stored-ids.")
     if not all(each.is_acceptable for each in outcomes):
         raise SystemExit(1)
+
+
+def _check_commands(command: Sequence[str], checks: Sequence[str], setups: Sequence[str]) -> None:
+    if not all(map(str.strip, checks)):
+        raise BadUsage("--check is empty; give a command such as 'curl -f localhost:8000/orders'")
+    if not all(map(str.strip, setups)):
+        raise BadUsage("--setup is empty; give a command, or leave the option out")
+    if not shutil.which(command[0]):
+        raise BadUsage(
+            f"{command[0][:200]!r} is not a program on PATH, or is not executable. For a shell "
+            "command, write: -- sh -c 'COMMAND'"
+        )
 
 
 def _void(scenario: str, error: BorealError) -> Outcome:
@@ -354,28 +371,10 @@ def _publish(outcomes: Sequence[Outcome], junit: Path | None, *, as_json: bool) 
         junit.write_bytes(as_junit(outcomes))
 
 
-def _check_cluster(options: DeploymentOptions, experiments: dict[str, Experiment]) -> None:
-    """Raise BadUsage if the selected existing cluster is down, or lacks a reader that is needed."""
-    if not (directory := options.directory):
-        return
-    remedy = "leave it out, or leave out --data-dir and --cluster"
-    refuse_new_cluster_options(remedy, but=("engine", "like_aurora"))  # those are compared
-    config = cluster.load(directory)
-    clusters.check_running(config)
-    needing = [name for name, each in experiments.items() if each.readers]
-    if needing and len(config.compute) < 2:
-        raise BadUsage(
-            f"the cluster has no reader, which these scenarios need: {', '.join(needing)}. Run "
-            f"`boreal add-reader{cluster.where_option(directory)}`, or give `--scenario reboot`"
-        )
-
-
 def _run(
     experiments: dict[str, Experiment],
-    options: DeploymentOptions,
-    new: NewCluster,
+    choice: ClusterChoice,
     report_dir: Path,
-    setup: ApplicationSpec | None,
     judge: Callable[[str, Result, Path], Outcome],
 ) -> Iterator[Outcome]:
     """Run the scenarios on one cluster, and yield their outcomes.
@@ -385,18 +384,8 @@ def _run(
     progress, context = Display(Console(stderr=True)), click.get_current_context()
     cluster_fixture.undo_leftovers()
     largest = max(experiments.values(), key=lambda each: each.readers)
-    with ExitStack() as stack:
-        deployment: Deployment
-        if directory := options.directory:
-            deployment = stack.enter_context(cluster_fixture.existing(directory, largest, progress))
-        else:
-            temporary = cluster_fixture.temporary_with(new, largest.readers, progress)
-            deployment = LocalDeployment(stack.enter_context(temporary))
-            stack.enter_context(deployment.connected())
-        assert isinstance(deployment, LocalDeployment)  # noqa: S101 - for the type checker
-        if setup:
-            with progress.waiting("running the set-up command ..."):
-                set_up(setup, deployment.state_dir, report_dir / f"{PREFIX}setup.log")
+    with choice.prepared(largest, report_dir, progress) as deployment:
+        proxy = choice.proxy(deployment, progress)
         selection = Selection(
             list(experiments), deployment, has_command=bool(context.params["during"])
         )
@@ -404,8 +393,12 @@ def _run(
             progress.log(f"[{number}/{len(experiments)}] {name}: {experiment.description}")
             try:
                 selection.check(name)
+                check_readers(experiment, deployment)
+                before = api_metrics(deployment.state_dir) if proxy else []
                 command, on_ready = _command_line(context, name), partial(selection.check, name)
-                result = runner.run(experiment, 1, deployment, progress, command, on_ready)
+                result = runner.run(
+                    _through(proxy, experiment), 1, deployment, progress, command, on_ready
+                )
             except NotApplicable as why:
                 outcome = Outcome(
                     scenario=name,
@@ -421,8 +414,16 @@ def _run(
                 if context.params["fail_on_warning"]:
                     result = with_failed_warnings(result)
                 outcome = judge(name, result, _save(result, report_dir, deployment))
+                if proxy:
+                    pinned = pinning(proxy, before, api_metrics(deployment.state_dir))
+                    outcome = replace(outcome, pinning=pinned)
             progress.status_line(outcome.holds, outcome.summary)
             yield outcome
+
+
+def _through(proxy: str, experiment: Experiment) -> Experiment:
+    application = experiment.application and replace(experiment.application, proxy=proxy)
+    return replace(experiment, application=application)
 
 
 def _save(result: Result, report_dir: Path, deployment: Deployment) -> Path:

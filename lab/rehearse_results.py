@@ -9,6 +9,7 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 from lab import artifacts, stored_ids
+from lab.proxy_pinning import Pinning
 from lab.report.application_errors import frequent_errors
 from lab.result import WARNING, Cause, Recovery, Result, VerdictStatus
 from lab.verdicts import APPLICATION_RUNS
@@ -36,6 +37,9 @@ class Outcome:
     report: str | None = None
     """The path of the HTML report; None if the scenario could not run."""
 
+    pinning: Pinning | None = None
+    """The sessions that the RDS Proxy has pinned; None if the application goes through none."""
+
     @property
     def is_acceptable(self) -> bool:
         """Whether the scenario passed or was skipped, and so leaves the exit code at 0."""
@@ -44,7 +48,7 @@ class Outcome:
     @property
     def details(self) -> list[str]:
         """The lines to print below a scenario's summary: evidence, cause and the report's paths."""
-        lines = list(self.evidence)
+        lines = [*self.evidence, *(self.pinning.lines if self.pinning else ())]
         if self.cause:
             lines.append(f"cause: {self.cause.title}")
         if self.report and not self.is_acceptable:

@@ -129,6 +129,12 @@ class NotApplicable(Exception):
     """A scenario does not apply to the application. The argument says why."""
 
 
+def check_readers(experiment: Experiment, cluster: LocalDeployment) -> None:
+    """Raise NotApplicable if a scenario's experiment needs a reader, and the cluster has none."""
+    if experiment.readers and len(cluster.config.compute) < 2:
+        raise NotApplicable("the cluster has no reader; add an instance to rehearse this")
+
+
 class Selection:
     """Decides which scenarios apply, once, when the application first works."""
 

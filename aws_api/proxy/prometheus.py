@@ -43,6 +43,23 @@ def families(
             for proxy, report in reports.items()
         ),
     )
+    running = {proxy: report for proxy, report in reports.items() if report}
+    yield counters(
+        "boreal_proxy_sessions_total",
+        "Clients that have logged in.",
+        ("proxy",),
+        (((proxy,), report.sessions) for proxy, report in running.items()),
+    )
+    yield counters(
+        "boreal_proxy_pinned_sessions_total",
+        "Sessions that were pinned, by the statement without its literals.",
+        ("proxy", "reason", "statement"),
+        (
+            ((proxy, each.reason, each.statement), each.sessions)
+            for proxy, report in running.items()
+            for each in report.pins
+        ),
+    )
     listeners: dict[tuple[str, str], object] = {}
     pools: dict[tuple[str, str], object] = {}
     for proxy, report in reports.items():

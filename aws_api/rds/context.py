@@ -29,6 +29,7 @@ from boreal.client.control import ControlClient
 from boreal.client.upgrades import BUSY
 from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.errors import BadUsage, BorealError, UnknownOutcome, Unreachable
+from boreal.model.login import Login as MasterLogin
 from boreal.model.password_salt import salt_of
 from boreal.model.proxy_addresses import ProxyNetwork, PublishedPorts
 from boreal.model.proxy_runtime import ProxyRuntime
@@ -97,6 +98,8 @@ class Deployment:
     """
     start_warehouse: Callable[[], str] = no_warehouse
     """A function that starts the warehouse, waits, and returns its address. Raises BorealError."""
+    store_master_login: Callable[[str, MasterLogin], None] = lambda _name, _login: None
+    """A function that stores a local cluster's login for `boreal exec`. Raises OSError."""
     proxy_network: ProxyNetwork = field(default_factory=PublishedPorts)
     proxy_runtime: ProxyRuntime | None = None
     """What starts the proxies' processes; None to run them as children of this process."""

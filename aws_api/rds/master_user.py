@@ -5,6 +5,7 @@ A new password is stored as pending first, and set in the database as soon as a 
 
 from __future__ import annotations
 
+import asyncio
 import json
 import secrets
 import uuid
@@ -22,8 +23,9 @@ from aws_api.secrets import store
 from aws_api.wire.errors import AwsError
 from boreal.client.capacity import is_resumed_slowly
 from boreal.errors import BorealError
+from boreal.model.login import Login
 from boreal.model.password_salt import salt_of
-from boreal.names import FIRST, MASTER_USER
+from boreal.names import DATABASES, FIRST, MASTER_USER
 from boreal.observability import logs
 from boreal.security.salted_password import salted
 
@@ -282,6 +284,20 @@ async def apply(
         else:
             await cluster.engine.apply_master_user(login, user)
     context.change_private(cluster.key, password_volume=cluster.state.volume_id)
+    if password or user.uses_iam:
+        await _store_login(context, cluster, password)
+
+
+async def _store_login(context: RdsContext, cluster: Cluster, password: str) -> None:
+    """Keep the login for `boreal exec`. A failure is only logged: the database has it."""
+    if cluster.key == FIRST:
+        return
+    database = cluster.database or DATABASES[cluster.engine.catalog_name]
+    login = Login(user=cluster.master_username, password=password, database=database)
+    try:
+        await asyncio.to_thread(context.deployment.store_master_login, cluster.spec.name, login)
+    except OSError as error:
+        _log.warning("cannot store the master login", cluster=cluster.name, why=str(error))
 
 
 def _own_passwords(context: RdsContext, cluster: Cluster) -> list[str]:

@@ -147,7 +147,11 @@ class _Dispatcher:
             if self._unsigned and not is_signed(request) and (own := await self._unsigned(request)):
                 return to_aiohttp(own)
             caller = verify(request, self._secret, self._clock(), self._issued)
-            caller = replace(caller, origin=f"{incoming.scheme}://{incoming.host}")
+            caller = replace(
+                caller,
+                origin=f"{incoming.scheme}://{incoming.host}",
+                user_agent=request.headers.get("user-agent", ""),
+            )
             target = service(caller.service).speaking(request)
             if self._route and (routed := await self._route(request, caller)):
                 return to_aiohttp(routed)

@@ -45,6 +45,7 @@ class Caller:
     service: str
     origin: str = field(default="", compare=False)
     """The scheme and host at which the caller reached the service."""
+    user_agent: str = field(default="", compare=False)
     is_root: bool = True
     """Whether the key is a root key from the file of access keys, rather than from IAM or STS."""
     session_token: str = field(default="", repr=False, compare=False)

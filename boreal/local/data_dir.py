@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from boreal.errors import BadUsage
-from boreal.local import cluster, init_progress, pending_change
+from boreal.local import cluster, init_progress, master_login, pending_change
 from boreal.local.aws import NAME as AWS
 from boreal.local.fleet import ENGINE, KEY_FINGERPRINT, KEY_HISTORY, MASTER_KEY
 from boreal.names import CONTROL, INSTANCE_NAMES, REPLICATOR, WAREHOUSE, is_storage_node
@@ -44,6 +44,7 @@ _DATA = frozenset(
         KEY_FINGERPRINT,
         KEY_HISTORY,
         IMPORT_SOURCE,
+        master_login.FILE,
         _CUSTOM_ENDPOINTS,
         cluster.CLUSTERS,
         *INSTANCE_NAMES,

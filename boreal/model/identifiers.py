@@ -44,6 +44,14 @@ def chosen_database(spec: ClusterSpec) -> str:
     return str(_aws_fields(spec).get("database") or "")
 
 
+def is_set_up(spec: ClusterSpec) -> bool:
+    """Whether a cluster has its master user and database. Only one that the AWS API has created
+    empty can lack them.
+    """
+    is_empty = chosen_master_user(spec) and not spec.HasField("origin")
+    return not is_empty or bool(_aws_fields(spec).get("set_up_at"))
+
+
 def has_iam_authentication(spec: ClusterSpec) -> bool:
     """Whether IAM database authentication has been enabled for a cluster through the AWS API."""
     return _options(spec).get("IAMDatabaseAuthenticationEnabled") is True

@@ -33,5 +33,10 @@ def statements_through_aws(data_dir: Path) -> int:
             return sample.labels["proxy"] in proxies
         return sample.name == "boreal_data_api_calls_total" and sample.labels["cluster"] == name
 
-    samples = scrape(listed.metrics_port, _TIMEOUT_S) if listed.metrics_port else []
-    return int(sum(each.value for each in samples if counts(each)))
+    return int(sum(each.value for each in api_metrics(data_dir) if counts(each)))
+
+
+def api_metrics(data_dir: Path) -> list[Sample]:
+    """The metrics of the fleet's proxies and Data API; none if the AWS API does not answer."""
+    port = proxy_list.read(cluster.fleet_of(data_dir)).metrics_port
+    return scrape(port, _TIMEOUT_S) if port else []

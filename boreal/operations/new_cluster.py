@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import TYPE_CHECKING
 
-from boreal.client.control import connect
 from boreal.local.cluster import ClusterConfig
 from boreal.local.ports import free_ports
 from boreal.model.capacity import CapacityRange
-from boreal.operations.lifecycle import bring_up
 from boreal.operations.reporter import Reporter
 from boreal.operations.up_options import UpOptions
-from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+
+if TYPE_CHECKING:
+    from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,6 +37,10 @@ class NewCluster:
         self, data_dir: Path, readers: int, reporter: Reporter | None = None
     ) -> ClusterConfig:
         """Start a new fleet whose first cluster has these options, on a free port by default."""
+        import asyncio
+
+        from boreal.operations.lifecycle import bring_up  # `boreal exec` does without gRPC
+
         port, reader_port = (self.port, None) if self.port else free_ports(2)
         options = UpOptions(
             data_dir=data_dir,
@@ -59,6 +63,8 @@ class NewCluster:
 
 
 async def _set_pause_after(config: ClusterConfig, pause_after_s: int) -> None:
+    from boreal.client.control import connect
+
     def change(spec: ClusterSpec) -> None:
         spec.pause_after_s = pause_after_s
 

@@ -21,9 +21,14 @@ from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import control_plane_runs
 from boreal.local.ports import free_ports, is_free
 from boreal.local.processes import LocalProcesses
+from boreal.model import rehearsal_mark
+from boreal.model.login import Login
+from boreal.model.rehearsal_mark import RehearsalMark
 from boreal.model.replay_lag import check_reader_lag
-from boreal.names import DATABASES, ENDPOINTS, FIRST, MASTER_USER
-from boreal.system import environment, libraries
+from boreal.names import ENDPOINTS, FIRST
+from boreal.operations.application_login import Address, ProxyRoute, own_login
+from boreal.system import environment, libraries, private_ports
+from boreal.system.credential_faults import CredentialFaults
 from boreal.system.syscalls import pidfd_open
 from boreal.urls import connection_string
 from boreal_launcher import AS_MODULE
@@ -95,35 +100,76 @@ def start(config: ClusterConfig, rehearsal: Rehearsal) -> PrivateEndpoints:
         add = f"boreal add-reader{where_option(config.data_dir)}"
         raise BadUsage(f"the cluster has no reader that could lag; `{add}` adds one")
     hosts = config.hosts
-    (port,) = free_ports(
-        1,
-        avoid=(rehearsal.metrics_port,),
-        free=lambda port: all(is_free(port, host) for host in hosts.every),
-    )
+
+    def is_unused(port: int) -> bool:
+        return all(is_free(port, host) for host in hosts.every)
+
+    (port,) = free_ports(1, avoid=(rehearsal.metrics_port,), free=is_unused)
     report = _spawn(config, _command_line(config, rehearsal, f"--port={port}"))
     writer, reader = report["writer"], report["reader"]
     variables = {}
     if rehearsal.addresses:
         writer, reader = hosts.writer, hosts.reader
+        private_ports.record(
+            CredentialFaults.of_cluster(config.data_dir).directory, port, is_unused
+        )
     else:
         variables = _resolver_variables(config, int(report["dns_port"]))
-    # The program runs beside the fleet, so it has the fleet's files also in a container.
-    authority = None if config.fleet.insecure else config.fleet.authority
-    url, reader_url = (
-        connection_string(config.engine, host, port, config.password, authority=authority)
-        for host in (writer, reader)
-    )
+    url, reader_url = (_url(config, (host, port), own_login(config)) for host in (writer, reader))
     variables |= {"DATABASE_URL": url, "DATABASE_READER_URL": reader_url}
     return PrivateEndpoints(
         url=url, reader_url=reader_url, variables=variables, pid=int(report["pid"])
     )
 
 
-def application_environment(config: ClusterConfig, endpoints: PrivateEndpoints) -> dict[str, str]:
-    """The whole environment for a program that replaces this process, and uses the endpoints."""
-    writer = urlsplit(endpoints.url)
-    login = _client_variables(config, writer.hostname or "", writer.port or 0)
-    return environment.for_client({**endpoints.variables, **login}, config.fleet.authority)
+def application_environment(
+    config: ClusterConfig,
+    endpoints: PrivateEndpoints,
+    login: Login,
+    proxy: ProxyRoute | None = None,
+) -> dict[str, str]:
+    """The whole environment for a program that uses the endpoints, or else the `proxy`."""
+    writer, reader = _address(endpoints.url), _address(endpoints.reader_url)
+    if proxy:
+        writer, reader, login = proxy.writer, proxy.reader or reader, proxy.login
+    variables = {
+        **endpoints.variables,
+        "DATABASE_URL": _url(config, writer, login),
+        "DATABASE_READER_URL": _url(config, reader, login),
+        "DATABASE_READER_HOST": reader[0],
+        "DATABASE_READER_PORT": str(reader[1]),
+        "DATABASE_CA_FILE": "" if config.fleet.insecure else str(config.fleet.authority),
+        "BOREAL_DATA_DIR": str(config.fleet.directory),
+        **_client_variables(config.engine, *writer, login),
+    }
+    return environment.for_client(variables, config.fleet.authority)
+
+
+def mark_of(config: ClusterConfig, endpoints: PrivateEndpoints) -> dict[str, str]:
+    """The variable with which the AWS API tells a program the addresses of its endpoints."""
+    host, port = _address(endpoints.url)
+    mark = RehearsalMark(
+        cluster=config.name or FIRST, port=port, addresses=host == config.hosts.writer
+    )
+    return {rehearsal_mark.VARIABLE: str(mark)}
+
+
+def _address(url: str) -> Address:
+    parts = urlsplit(url)
+    return parts.hostname or "", parts.port or 0
+
+
+def _url(config: ClusterConfig, at: Address, login: Login) -> str:
+    # The program runs beside the fleet, so it has the fleet's files also in a container.
+    authority = None if config.fleet.insecure else config.fleet.authority
+    return connection_string(
+        config.engine,
+        *at,
+        login.password,
+        user=login.user,
+        database=login.database,
+        authority=authority,
+    )
 
 
 @contextmanager
@@ -200,16 +246,22 @@ def _resolver_variables(config: ClusterConfig, dns_port: int) -> dict[str, str]:
     }
 
 
-def _client_variables(config: ClusterConfig, host: str, port: int) -> dict[str, str]:
-    if config.engine != POSTGRES:
-        variables = {"MYSQL_HOST": host, "MYSQL_TCP_PORT": str(port), "MYSQL_PWD": config.password}
-        if environment.has_mysql_option_file():
-            variables |= client_options.outranking_files(host, port, config.password)
-        return variables
-    return {
-        "PGHOST": host,
-        "PGPORT": str(port),
-        "PGUSER": MASTER_USER,
-        "PGDATABASE": DATABASES[POSTGRES],
-        "PGPASSWORD": config.password,
+def _client_variables(engine: str, host: str, port: int, login: Login) -> dict[str, str]:
+    if engine == POSTGRES:
+        return {
+            "PGHOST": host,
+            "PGPORT": str(port),
+            "PGUSER": login.user,
+            "PGDATABASE": login.database,
+            "PGPASSWORD": login.password,
+        }
+    variables = {
+        "MYSQL_HOST": host,
+        "MYSQL_TCP_PORT": str(port),
+        "MYSQL_USER": login.user,
+        "MYSQL_DATABASE": login.database,
+        "MYSQL_PWD": login.password,
     }
+    if environment.has_mysql_option_file():
+        variables |= client_options.outranking_files(host, port, login.password, login.user)
+    return variables

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ctypes
 import os
+import signal
 from functools import partial
 from typing import Final
 
@@ -14,6 +15,7 @@ _SYS_PIDFD_OPEN: Final = 434
 only from 2.36.
 """
 _MFD_CLOEXEC: Final = 1
+_PR_SET_PDEATHSIG: Final = 1
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -27,6 +29,11 @@ def pidfd_open(pid: int) -> int:
 def memfd_create(name: str, *, inheritable: bool = False) -> int:
     """Create a file that exists only in memory, and return its descriptor. Raises OSError."""
     return _descriptor(_libc.memfd_create(name.encode(), 0 if inheritable else _MFD_CLOEXEC))
+
+
+def terminate_with_parent() -> None:
+    """Have the kernel send SIGTERM to this process when its parent ends, also after an exec."""
+    _libc.prctl(*map(ctypes.c_ulong, (_PR_SET_PDEATHSIG, signal.SIGTERM, 0, 0, 0)))
 
 
 def check_kernel() -> None:

@@ -6,27 +6,22 @@
     *.secret   an empty file for each clone that has a secret of its name in the AWS API
 
 A watchdog reads the FIFO. However the users end, the kernel closes it, and the watchdog deletes
-what is left. It is a shell until then, so it costs no imports and no memory.
+what is left.
 """
 
 from __future__ import annotations
 
 import os
 import shutil
-import subprocess
 import sys
 import tempfile
 from pathlib import Path
 from typing import Final, Self
 
-from boreal_launcher import AS_MODULE
+from boreal.system import watchdog
 
 _USERS: Final = "users"
 _ENTRIES: Final = "entries"
-_WATCHDOG: Final = 'exec 3<&0; { read -r _ <&3; [ -d "$0" ] && exec "$@" "$0"; } &'
-"""The watchdog's shell script, which waits for the FIFO to close and then deletes the workspace. In
-the background it is a child of init, and so survives the kill of a whole process tree.
-"""
 
 
 class Workspace:
@@ -53,14 +48,7 @@ class Workspace:
         try:
             workspace = cls(directory, is_creator=True)
             os.set_blocking(reader, True)
-            subprocess.run(
-                ["/bin/sh", "-c", _WATCHDOG, directory, *AS_MODULE, __name__],
-                stdin=reader,
-                stdout=subprocess.DEVNULL,
-                stderr=subprocess.DEVNULL,
-                start_new_session=True,
-                check=True,
-            )
+            watchdog.start(reader, directory, __name__, str(directory))
         finally:
             os.close(reader)
         return workspace

@@ -14,7 +14,9 @@ import click
 from boreal.client.durations import Timeout
 from boreal.errors import BadUsage
 from boreal.operations import current
-from boreal_cli.common import cluster_option
+from boreal.operations.new_cluster import NewCluster
+from boreal_cli.common import cluster_option, not_empty, on_command_line
+from boreal_cli.new_cluster_options import new_cluster_options, refuse_new_cluster_options
 from boreal_cli.rehearsal_options import silent_option, stale_dns_option
 from boreal_cli.verbs.aws import with_aws_variables
 
@@ -23,6 +25,13 @@ _ELF_HEADERS_BYTES: Final = 4096
 
 @click.command("exec", context_settings={"allow_interspersed_args": False})
 @cluster_option
+@click.option(
+    "--throwaway",
+    is_flag=True,
+    help="Run COMMAND on a new, empty cluster with one reader, and delete that afterwards. The "
+    "options of `boreal create` apply to it.",
+)
+@new_cluster_options
 @stale_dns_option
 @silent_option
 @click.option(
@@ -40,6 +49,18 @@ _ELF_HEADERS_BYTES: Final = 4096
     "programs.",
 )
 @click.option(
+    "--proxy",
+    metavar="NAME",
+    callback=not_empty,
+    help="Give the program the endpoints of this RDS Proxy of the cluster.",
+)
+@click.option(
+    "--no-redirect",
+    is_flag=True,
+    help="Let the AWS API and its secrets give the program the cluster's usual endpoints. Use this "
+    "for a tool that stores them, such as Terraform.",
+)
+@click.option(
     "--no-handover",
     is_flag=True,
     help="Proxy the connections, as on Kubernetes, instead of passing their sockets to the "
@@ -52,11 +73,16 @@ _ELF_HEADERS_BYTES: Final = 4096
 )
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 def exec_(
+    *,
     data_dir: Path,
+    throwaway: bool,
+    new: NewCluster,
     stale_dns: float,
     silent: bool,
     reader_lag: float,
     addresses: bool,
+    proxy: str | None,
+    no_redirect: bool,
     no_handover: bool,
     metrics_port: int | None,
     command: tuple[str, ...],
@@ -75,10 +101,12 @@ def exec_(
     \b
     Examples:
       boreal exec -- ./my-server
+      boreal exec --throwaway --engine mysql -- npm test
       boreal exec --silent --stale-dns 30s -- python app.py
       boreal exec --reader-lag 100ms -- pytest
     """
-    from boreal.operations.rehearsal import Rehearsal, application_environment, start
+    from boreal.operations.application_login import login_of, proxy_route
+    from boreal.operations.rehearsal import Rehearsal, application_environment, mark_of, start
 
     if (program := shutil.which(command[0])) is None:
         raise BadUsage(f"{command[0][:200]!r} is not a program on PATH, or is not executable")
@@ -86,6 +114,17 @@ def exec_(
         notice = f"{command[0]} does not resolve names with glibc, so it gets addresses instead"
         click.echo(f"note: {notice}", err=True)
         addresses = True
+    context = click.get_current_context()
+    if not throwaway:
+        refuse_new_cluster_options("add --throwaway, or leave it out")
+    elif any(on_command_line(context, each) for each in ("data_dir", "cluster_name", "proxy")):
+        raise BadUsage(
+            "--throwaway makes a new cluster; leave out --data-dir, --cluster and --proxy"
+        )
+    else:
+        from boreal_cli.throwaway import throwaway_cluster
+
+        data_dir = context.with_resource(throwaway_cluster(new))
     config = current.load(data_dir)
     rehearsal = Rehearsal(
         stale_dns_s=stale_dns,
@@ -95,8 +134,17 @@ def exec_(
         handover=not no_handover,
         metrics_port=metrics_port or 0,
     )
-    variables = application_environment(config, start(config, rehearsal))
+    endpoints = start(config, rehearsal)
+    login = login_of(config, lambda text: click.echo(f"note: {text}", err=True))
+    route = proxy_route(config, proxy, login) if proxy else None
+    variables = application_environment(config, endpoints, login, route)
     variables = with_aws_variables(variables, current.load(config.fleet.directory))
+    if not no_redirect:
+        variables |= mark_of(config, endpoints)
+    if throwaway:
+        from boreal_cli.throwaway import run_to_end
+
+        context.exit(run_to_end(command, variables))
     for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, and exec keeps that
         signal.signal(number, signal.SIG_DFL)
     os.execve(program, command, variables)  # noqa: S606 - it takes over

@@ -9,7 +9,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple, Protocol
 
-from compute_node.sampling.sql_text import Dialect
+from boreal.engines.sql_text import Dialect
 
 MAX_TEXT_BYTES: Final = 4096
 TIMEOUT_S: Final = 5

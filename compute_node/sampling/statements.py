@@ -5,8 +5,8 @@ from __future__ import annotations
 import hashlib
 from typing import Final, NamedTuple
 
+from boreal.engines.sql_text import Dialect, is_sensitive, tokenized
 from compute_node.sampling import MAX_TEXT_BYTES, ActiveSession
-from compute_node.sampling.sql_text import Dialect, is_sensitive, tokenized
 
 _MAX_KNOWN: Final = 2000
 

@@ -19,6 +19,7 @@ from boreal.operations.reporter import Silent
 from boreal.operations.starting import Start
 from boreal.rpc.generated import control_pb2
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+from boreal.urls import with_database
 from boreal_cli import status
 from lab.command import boreal
 from lab.deployments.control_connection import ControlConnection, Request, compare
@@ -44,6 +45,8 @@ class LocalDeployment:
         """
         self.state_dir = config.data_dir
         self.processes = LocalProcesses(config.data_dir)
+        self.database = ""
+        """The database that `dsn` names; empty for the engine's default."""
         self._control = control or ControlConnection()
         self._crash_log = CrashLog()
 
@@ -67,7 +70,7 @@ class LocalDeployment:
 
     def dsn(self) -> str:
         """Return the writer endpoint's connection string."""
-        return self.config.dsn
+        return with_database(self.config.dsn, self.database) if self.database else self.config.dsn
 
     def instance_dsns(self) -> Mapping[str, str]:
         """Return each instance's own connection string, by its name."""

@@ -25,18 +25,20 @@ _DISPLAY: Final = frozenset(
 _AES_BYTES: Final = 16
 
 
-def login_group(host: str, port: int, password: str) -> str:
-    """The text of an option file that has every client log in as the master user."""
+def login_group(host: str, port: int, password: str, user: str = MASTER_USER) -> str:
+    """The text of an option file that has every client log in as `user`."""
     quoted = password.replace("\\", "\\\\").replace('"', '\\"')
     address = f"host={host}\nport={port}\nprotocol=TCP"
-    return f'[client]\n{address}\nuser={MASTER_USER}\npassword="{quoted}"\n'
+    return f'[client]\n{address}\nuser={user}\npassword="{quoted}"\n'
 
 
-def outranking_files(host: str, port: int, password: str) -> dict[str, str]:
+def outranking_files(
+    host: str, port: int, password: str, user: str = MASTER_USER
+) -> dict[str, str]:
     """The variables with which this login outranks the user's option files, while this process
     lasts.
     """
-    text = f"{login_group(host, port, password)}ssl-mode=PREFERRED\n"
+    text = f"{login_group(host, port, password, user)}ssl-mode=PREFERRED\n"
     return {LOGIN_FILE_VARIABLE: in_memory(_login_file(text))}
 
 

@@ -350,10 +350,14 @@ class ProxyReport(_message.Message):
     WRITER_FIELD_NUMBER: _builtins.int
     READERS_FIELD_NUMBER: _builtins.int
     EVENTS_FIELD_NUMBER: _builtins.int
+    SESSIONS_FIELD_NUMBER: _builtins.int
+    PINS_FIELD_NUMBER: _builtins.int
     version: _builtins.int
     """of the configuration in force"""
     health: Global___ProxyReport.Health.ValueType
     health_detail: _builtins.str
+    sessions: _builtins.int
+    """the clients that have logged in since the process's start"""
     @_builtins.property
     def listeners(self) -> _containers.RepeatedCompositeFieldContainer[Global___ListenerReport]: ...
     @_builtins.property
@@ -364,6 +368,8 @@ class ProxyReport(_message.Message):
     def events(self) -> _containers.RepeatedCompositeFieldContainer[Global___ProxyEvent]:
         """since the last report"""
 
+    @_builtins.property
+    def pins(self) -> _containers.RepeatedCompositeFieldContainer[Global___PinReport]: ...
     def __init__(
         self,
         *,
@@ -374,14 +380,44 @@ class ProxyReport(_message.Message):
         writer: Global___PoolReport | None = ...,
         readers: Global___PoolReport | None = ...,
         events: _abc.Iterable[Global___ProxyEvent] | None = ...,
+        sessions: _builtins.int = ...,
+        pins: _abc.Iterable[Global___PinReport] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["readers", b"readers", "writer", b"writer"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["events", b"events", "health", b"health", "health_detail", b"health_detail", "listeners", b"listeners", "readers", b"readers", "version", b"version", "writer", b"writer"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["events", b"events", "health", b"health", "health_detail", b"health_detail", "listeners", b"listeners", "pins", b"pins", "readers", b"readers", "sessions", b"sessions", "version", b"version", "writer", b"writer"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ProxyReport: _TypeAlias = ProxyReport  # noqa: Y015
+
+@_typing.final
+class PinReport(_message.Message):
+    """The sessions that one statement has pinned since the process's start."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REASON_FIELD_NUMBER: _builtins.int
+    STATEMENT_FIELD_NUMBER: _builtins.int
+    SESSIONS_FIELD_NUMBER: _builtins.int
+    reason: _builtins.str
+    statement: _builtins.str
+    """without its literals; empty if it is not known, or one of too many"""
+    sessions: _builtins.int
+    def __init__(
+        self,
+        *,
+        reason: _builtins.str = ...,
+        statement: _builtins.str = ...,
+        sessions: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["reason", b"reason", "sessions", b"sessions", "statement", b"statement"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PinReport: _TypeAlias = PinReport  # noqa: Y015
 
 @_typing.final
 class ListenerReport(_message.Message):

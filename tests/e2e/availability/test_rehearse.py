@@ -86,15 +86,15 @@ def test_a_killed_lab_leaves_no_process(cluster, tmp_path, is_temporary):
     """It is killed while the application starts, and a check hangs. Both ignore SIGTERM."""
     started, hangs = tmp_path / "started", tmp_path / "hangs"
     place = () if is_temporary else (f"--data-dir={cluster.directory}",)
-    check = f"test -e {started} && trap '' TERM && touch {hangs} && sleep 600"
-    server = f"trap '' TERM; touch {shlex.quote(str(started))}; sleep 600 & wait"
+    check = f"test -s {started} && trap '' TERM && touch {hangs} && sleep 600"
+    server = f"trap '' TERM; echo $BOREAL_DATA_DIR >{shlex.quote(str(started))}; sleep 600 & wait"
     options = (f"--check={check}", "--check-timeout=10min", f"--report-dir={tmp_path}", *place)
     with subprocess.Popen([BOREAL, "rehearse", *options, "--", "sh", "-c", server]) as lab:
         try:
             until(hangs.exists, "the check to hang")
             children = psutil.Process(lab.pid).children(recursive=True)
             marks = {f"--owner={child.pid}" for child in children}
-            marks |= {word for it in children for word in it.cmdline() if "/boreal-lab-" in word}
+            marks |= {started.read_text().strip()} if is_temporary else set()
         finally:
             lab.kill()
 

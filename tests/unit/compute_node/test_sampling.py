@@ -6,12 +6,12 @@ import random
 
 import pytest
 
+from boreal.engines.sql_text import Dialect, tokenized
 from boreal.rpc.generated.insights_pb2 import InsightsSample
 from compute_node.monitoring.insights_service import MAX_BACKLOG, Stream
 from compute_node.sampling import CPU, MAX_TEXT_BYTES, ActiveSession, Totals
 from compute_node.sampling.collector import MAX_TEXTS, Collector, Sample
 from compute_node.sampling.differences import add_differences
-from compute_node.sampling.sql_text import Dialect, tokenized
 from compute_node.sampling.statements import Statements
 
 POSTGRES, MYSQL = Dialect.POSTGRES, Dialect.MYSQL

@@ -94,7 +94,7 @@ def test_the_watch_learns_exit_codes_and_passes_signals_on(tmp_path):
     script = """sh -c 'trap "exit 3" USR1; touch "$0"; while :; do sleep 0.1; done' "$0"; :"""
     ready = tmp_path / "ready"
     with (tmp_path / "log").open("wb") as log, ProcessGroup((*SHELL, script, ready), log) as group:
-        watch = ProcessWatch(group.id, 1, Redactor())
+        watch = ProcessWatch(group.id, {1}, Redactor())
         until(ready.exists, "the trap")
         watch.take_snapshot()
         (job,) = psutil.Process(group.process.pid).children()
@@ -114,7 +114,7 @@ def test_the_watch_finds_orphans_other_sessions_and_connections(tmp_path):
             ProcessGroup((*SHELL, script, sys.executable, client), log) as group,
             server.accept()[0],
         ):
-            watch = ProcessWatch(group.id, port, Redactor())
+            watch = ProcessWatch(group.id, {port}, Redactor())
 
             def commands():
                 watch.take_snapshot()

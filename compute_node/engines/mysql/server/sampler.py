@@ -16,6 +16,7 @@ from typing import Final
 import pymysql
 from pymysql.constants import ER
 
+from boreal.engines.sql_text import Dialect
 from boreal.errors import NotNow
 from compute_node.config import ADMIN
 from compute_node.engines.mysql.server.accounts import REPLICATION
@@ -28,7 +29,6 @@ from compute_node.engines.mysql.server.performance_schema import (
 from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.engines.mysql.server.session import Arguments, Row, Session
 from compute_node.sampling import CPU, TIMEOUT_S, ActiveSession, Totals, Wait
-from compute_node.sampling.sql_text import Dialect
 
 _SETTINGS: Final = f"""
     SET SESSION sql_log_off = ON, sql_log_bin = OFF, long_query_time = 31536000,

@@ -13,6 +13,7 @@ import psycopg
 from psycopg.abc import Buffer
 from psycopg.adapt import Loader
 
+from boreal.engines.sql_text import Dialect
 from boreal.observability import logs
 from compute_node.config import ADMIN
 from compute_node.engines.postgres.server.admin_session import Connection
@@ -26,7 +27,6 @@ from compute_node.sampling import (
     Totals,
     Wait,
 )
-from compute_node.sampling.sql_text import Dialect
 
 _SETTINGS: Final = f"""
     set log_statement = none; set log_duration = off; set log_min_duration_statement = -1;
