@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import signal
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing, contextmanager, suppress
 from typing import Final
@@ -45,11 +45,14 @@ _MYSQL_SESSIONS: Final = """
         select user from mysql.user where plugin = 'AWSAuthenticationPlugin'), user = %(user)s)"""
 
 
-def rotate_secret(config: ClusterConfig, gap_s: float) -> None:
+def rotate_secret(
+    config: ClusterConfig, gap_s: float, on_begin: Callable[[], None] = lambda: None
+) -> None:
     """Rotate the managed secret of a cluster's master user, and end that user's sessions.
 
     The database has the new password for `gap_s` before the secret does. The sessions end at the
     start of that time, and again after it, because a proxy accepts the former password until then.
+    `on_begin` is called once the database has the new password.
 
     Raises BadUsage if the cluster has no managed secret, and BorealError if the rotation fails.
     """
@@ -63,6 +66,7 @@ def rotate_secret(config: ClusterConfig, gap_s: float) -> None:
             while not rotation.done() and CredentialEvent.PASSWORD_SET not in faults.events(began):
                 wait([rotation], _POLL_S)
             if not rotation.done():
+                on_begin()
                 _end_sessions(config, user)
                 time.sleep(gap_s)
         rotation.result()
@@ -70,11 +74,14 @@ def rotate_secret(config: ClusterConfig, gap_s: float) -> None:
 
 
 @contextmanager
-def expired_tokens(config: ClusterConfig) -> Iterator[None]:
+def expired_tokens(
+    config: ClusterConfig, on_begin: Callable[[], None] = lambda: None
+) -> Iterator[None]:
     """End the sessions of a cluster's IAM users, and refuse the tokens that were made so far until
-    the context exits. Raises BorealError.
+    the context exits. `on_begin` is called at the start of that time. Raises BorealError.
     """
     with CredentialFaults.of_cluster(config.data_dir).expiring_tokens():
+        on_begin()
         _end_sessions(config)
         yield
 

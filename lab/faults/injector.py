@@ -135,8 +135,9 @@ class Injector:
         elif action.kind is FaultKind.FAILOVER:
             began_s, hit = self._fail_over(action.targets[0])
         elif action.kind in CREDENTIAL_FAULTS:
-            began_s = self._clock()
-            hit = credentials.inject(self._deployment, action, self.until_judged, self._log)
+            began_s, hit = credentials.inject(
+                self._deployment, action, self.until_judged, self._clock, self._log
+            )
         elif action.kind is FaultKind.REBOOT:
             began_s, hit = self._reboot(scheduled, recent)
         else:

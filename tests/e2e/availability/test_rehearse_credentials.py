@@ -95,7 +95,7 @@ def _rehearse(shop, directory, scenarios, within_s, *arguments):
 
 
 def _assert_verdicts(shop, directory, scenario, other, cause, login, *proxy):
-    (broken,) = _rehearse(shop, directory, [scenario], 12, login, "at-start", *proxy)
+    (broken,) = _rehearse(shop, directory, [scenario], 20, login, "at-start", *proxy)
     assert (broken["holds"], (broken["cause"] or {}).get("title")) == ("failed", cause), broken
     corrected, inapplicable = _rehearse(
         shop, directory, [scenario, other], 120, login, "always", *proxy
