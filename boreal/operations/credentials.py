@@ -34,11 +34,13 @@ from boreal.system.environment import own_conninfo
 
 _TIMEOUT_S: Final = 30
 _POLL_S: Final = 0.05
+# A role's creator is a `member` too, and `boreal` inherits from the master user, but neither logs
+# in by IAM for that reason.
 _END_POSTGRES_SESSIONS: Final = """
     select pg_terminate_backend(pid) from pg_stat_activity join pg_roles on oid = usesysid
     where backend_type = 'client backend' and pid <> pg_backend_pid() and not rolsuper
-        and case when %(user)s = '' then pg_has_role(oid, 'rds_iam', 'member')
-            else rolname = %(user)s end"""
+        and case when %(user)s <> '' then rolname = %(user)s
+            else rolname <> current_user and pg_has_role(oid, 'rds_iam', 'usage, set') end"""
 _MYSQL_SESSIONS: Final = """
     select id from information_schema.processlist
     where id <> connection_id() and if(%(user)s = '', user in (
