@@ -248,13 +248,20 @@ class Cluster:
 
     @contextmanager
     def rehearsal(
-        self, *, stale_dns_s: float = 5.0, silent: bool = False, reader_lag_s: float = 0.0
+        self,
+        name: str = "",
+        *,
+        stale_dns_s: float = 5.0,
+        silent: bool = False,
+        reader_lag_s: float = 0.0,
     ) -> Iterator[Rehearsal]:
         """Yield endpoints that fail over as Aurora's do, as those of `boreal exec --addresses`.
 
         The writer endpoint leads to a former writer until that has been a reader for
         `stale_dns_s`. With `silent`, a killed writer's sessions get no further packet. The readers
         stay `reader_lag_s` behind until the block ends, for all of the cluster's clients.
+
+        `name` is a cluster that was created through `aws`; by default this one.
         """
         if not stale_dns_s >= 0:
             raise BadUsage("stale_dns_s must be 0 or more")
@@ -269,20 +276,20 @@ class Cluster:
 
         def new_sampler() -> Sampler:
             return Sampler(
-                instances_of(self._config()),
+                instances_of(self._config(name)),
                 lambda: symptoms_of(scrape(metrics_port)),
                 time.monotonic,
-                lambda: statements_through_aws(self.data_dir),
+                lambda: statements_through_aws(clusters.directory(self.data_dir, name)),
             )
 
-        instances_of(self._config()).record_locks()
+        instances_of(self._config(name)).record_locks()
         with (
-            rehearsal.private_endpoints(self._config(), behaviour) as endpoints,
+            rehearsal.private_endpoints(self._config(name), behaviour) as endpoints,
             ExitStack() as kept,
         ):
 
             def switch_over() -> None:
-                former = kept.enter_context(blue_green.former_blue(self._config()))
+                former = kept.enter_context(blue_green.former_blue(self._config(name)))
                 blue_green.switch_over(endpoints.pid, former)
 
             yield Rehearsal(

@@ -7,11 +7,12 @@ Method: a fleet for each engine, with a cluster that has a managed secret and an
 import json
 import subprocess
 import sys
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
 import pytest
+import sqlalchemy
 
 from boreal.errors import BadUsage
 from boreal.local import aws, cluster
@@ -161,3 +162,34 @@ def test_a_test_rotates_only_a_managed_secret(shop):
         shop.fleet.rotate_secret(_NAME, gap_s=0)
         until(lambda: not _stores(it), "the session to end")
         assert [_stores(it), _stores(it)] == [False, True]
+
+
+@pytest.mark.parametrize("by_iam", [False, True], ids=["secret", "token"])
+def test_the_manuals_listener_lets_sqlalchemy_recover(shop, by_iam):
+    secrets, rds = shop.account.client("secretsmanager"), shop.account.client("rds")
+    driver = "mysql+pymysql" if shop.engine == "mysql" else "postgresql+psycopg"
+    with shop.fleet.rehearsal(_NAME) as rehearsal, ExitStack() as stack:
+        url = sqlalchemy.make_url(rehearsal.dsn.partition("?")[0])
+        url = url.set(drivername=driver, username=_IAM_USER if by_iam else "owner")
+        engine = sqlalchemy.create_engine(url)
+        stack.callback(engine.dispose)
+
+        @sqlalchemy.event.listens_for(engine, "do_connect")
+        def set_password(_dialect, _record, _arguments, options):
+            if by_iam:
+                options["password"] = rds.generate_db_auth_token(url.host, url.port, url.username)
+            else:
+                stored = secrets.get_secret_value(SecretId=shop.secret)["SecretString"]
+                options["password"] = json.loads(stored)["password"]
+
+        def check():
+            with engine.begin() as connection:
+                connection.exec_driver_sql("insert into orders values (1)")
+
+        def fault():
+            if by_iam:
+                stack.enter_context(shop.fleet.expired_tokens(_NAME))
+            else:
+                shop.fleet.rotate_secret(_NAME)
+
+        assert rehearsal.assert_recovers(check, fault, within_s=120) > 0
