@@ -28,7 +28,14 @@ from lab.deployments.regions import GlobalDeployment
 from lab.display import Display
 from lab.experiment import STORAGE_IS_INTACT, Experiment
 from lab.faults import disk_image
-from lab.faults_spec import CREDENTIAL_FAULTS, NETWORK_FAULTS, READER, WRITER
+from lab.faults_spec import (
+    CREDENTIAL_FAULTS,
+    NETWORK_FAULTS,
+    READER,
+    ROUTINE_EVENTS,
+    WRITER,
+    FaultKind,
+)
 
 AGAINST = click.Choice(("local", "compose", "kubernetes"))
 Fixture = Callable[[Experiment], AbstractContextManager[Deployment | GlobalDeployment]]
@@ -110,7 +117,8 @@ class DeploymentOptions:
                 f"{experiment.name} has `{own[0]}`, and the lab does not touch the disk, the clock "
                 f"or the backups of your fleet. Run it without {option}"
             )
-        if experiment.capacity:
+        # With `pause`, the capacity only lets a temporary cluster pause.
+        if experiment.capacity and FaultKind.PAUSE not in experiment.fault_kinds:
             raise BadUsage(
                 f"{experiment.name} has a `capacity`, and the lab does not change that of your "
                 f"cluster. Move it to `boreal capacity`, or run it without {option}"
@@ -152,7 +160,7 @@ def _beyond_instances(experiment: Experiment) -> list[str]:
     storage nodes.
     """
     actions = [action for trigger in experiment.triggers for action in trigger.choices]
-    own = {WRITER, READER, *INSTANCE_NAMES, *CREDENTIAL_FAULTS.values()}
+    own = {WRITER, READER, *INSTANCE_NAMES, *CREDENTIAL_FAULTS.values(), *ROUTINE_EVENTS.values()}
     return [
         *(str(it) for it in actions if it.kind in NETWORK_FAULTS or not own.issuperset(it.targets)),
         *filter(experiment.expects, (STORAGE_IS_INTACT,)),

@@ -35,6 +35,7 @@ from lab.faults_spec import (
     NEW_NODE,
     NO_REGIONS,
     PLANNED_CHANGES,
+    ROUTINE_EVENTS,
     FaultKind,
     Scope,
     Trigger,
@@ -247,7 +248,7 @@ def parse(text: str, source: str, name: str, vocabulary: Vocabulary) -> Experime
         else (),
         settings=settings,
         like_aurora=cluster["like-aurora"].flag() if "like-aurora" in cluster else None,
-        capacity=_capacity(cluster["capacity"]) if "capacity" in cluster else None,
+        capacity=_capacity(cluster["capacity"], triggers) if "capacity" in cluster else None,
         cache_bytes=_size_bytes(cluster.get("cache-size"), "cache", _MIN_CACHE_MIB),
         history_bytes=_size_bytes(cluster.get("history-size"), "history", 1),
         regions=regions,
@@ -286,12 +287,28 @@ def _check_regions(experiment: Experiment, regions: Value) -> None:
         regions.refuse("`regions` needs `workloads`; add a `ledger`")
 
 
+def _check_workloads_fit(experiment: Experiment, faults: Value) -> None:
+    """Raise BadUsage if a fault needs other workloads than the experiment's."""
+    kinds = experiment.fault_kinds
+    if FaultKind.PAUSE in kinds and any(load.kind != COMMAND for load in experiment.loads):
+        faults.refuse("`pause` goes only with `command` workloads: the others keep their sessions")
+    if FaultKind.CLONE in kinds and all(load.kind != "ledger" for load in experiment.loads):
+        faults.refuse("`clone` is checked by reading a `ledger` workload; add one")
+
+
 def _check_faults(experiment: Experiment, faults: Value) -> None:
     """Raise BadUsage if the faults conflict with each other or with the rest of the file."""
     kinds = experiment.fault_kinds
     for kind in sorted(
         kinds
-        & {FaultKind.CLONE, FaultKind.REBOOT, *PLANNED_CHANGES, *FLEET_CHANGES, *CREDENTIAL_FAULTS}
+        & {
+            FaultKind.CLONE,
+            FaultKind.REBOOT,
+            *PLANNED_CHANGES,
+            *FLEET_CHANGES,
+            *CREDENTIAL_FAULTS,
+            *ROUTINE_EVENTS,
+        }
     ):
         if experiment.regions:
             faults.refuse(f"`{kind}` cannot be combined with `regions`; leave one out")
@@ -308,8 +325,7 @@ def _check_faults(experiment: Experiment, faults: Value) -> None:
         faults.refuse("faults of the fleet cannot be combined with `application`; leave one out")
     if experiment.needs_proxy and experiment.expects(BACKUP_RESTORES):
         faults.refuse(f"{BACKUP_RESTORES} cannot be combined with network faults; leave one out")
-    if FaultKind.CLONE in kinds and all(load.kind != "ledger" for load in experiment.loads):
-        faults.refuse("`clone` is checked by reading a `ledger` workload; add one")
+    _check_workloads_fit(experiment, faults)
     actions = (action for each in experiment.triggers for action in each.choices)
     waits = any(each.awaits or NEW_NODE in (*each.targets, *each.towards) for each in actions)
     if waits and not kinds & MEMBERSHIP_CHANGES:
@@ -327,10 +343,13 @@ def _parsed[T](value: Value, read_by: Callable[[str], T]) -> T:
         value.refuse(error.message)
 
 
-def _capacity(value: Value) -> CapacityRange:
+def _capacity(value: Value, triggers: Sequence[Trigger]) -> CapacityRange:
     found = _parsed(value, CapacityRange.parse)
-    if not found.min_acu:
-        value.refuse("an experiment's cluster must not pause; give a MIN of at least 0.5")
+    pauses = any(x.kind is FaultKind.PAUSE for each in triggers for x in each.choices)
+    if not (found.min_acu or pauses):
+        value.refuse(
+            "an experiment's cluster must not pause, except by `pause`; give a MIN of at least 0.5"
+        )
     return found
 
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum
+from functools import partial
 
+from boreal.model.replay_lag import MAX_READER_LAG_S
 from boreal.names import CONTROL, ENDPOINTS, INSTANCE_NAMES, REPLICATOR, ZONES, is_storage_node
 from boreal.system.credential_faults import DEFAULT_GAP_S, MAX_GAP_S
 from lab.document import Value
@@ -62,6 +64,8 @@ class FaultKind(StrEnum):
     LOSSY_NETWORK = "lossy-network"
     FAILOVER = "failover"
     REBOOT = "reboot"
+    LAG = "lag"
+    PAUSE = "pause"
     ROTATE = "rotate"
     EXPIRE = "expire"
     BLUE_GREEN = "blue-green"
@@ -94,6 +98,8 @@ DISK_FAULTS = {
 """Faults for which a storage node preloads a library, with disks.py's names for them."""
 CREDENTIAL_FAULTS = {FaultKind.ROTATE: "secret", FaultKind.EXPIRE: "tokens"}
 """Faults after which clients need new credentials, each with its only target."""
+ROUTINE_EVENTS = {FaultKind.LAG: "readers", FaultKind.PAUSE: "cluster"}
+"""Events during which no check may fail, each with its only target."""
 _STORAGE_FAULTS = {*DISK_FAULTS, FaultKind.FLIPPED_BITS}
 """The faults that can hit a storage node, but no other single process."""
 _FLEET_FAULTS = frozenset({FaultKind.POWER_CUT, FaultKind.FULL_DISK, FaultKind.WRONG_CLOCK})
@@ -124,6 +130,7 @@ _NOT_UNDONE = PLANNED_CHANGES | frozenset(
     {FaultKind.FAILOVER, FaultKind.REBOOT, FaultKind.CLONE, *ROLE_CHANGES, *FLEET_CHANGES}
 )
 _DEFAULT_DELAY_S = 0.1
+_DEFAULT_LAG_S = 1.0
 _MAX_DELAY_S = 10.0
 _DEFAULT_LOSS_PERCENT = 5.0
 _DEFAULT_SHIFT_S = 3600.0
@@ -133,7 +140,7 @@ _PARAMETERS = {
     **dict.fromkeys(("ahead", "behind"), frozenset({FaultKind.WRONG_CLOCK})),
     **dict.fromkeys(("stopped", "running"), frozenset({FaultKind.SLOW_PROCESS})),
     "towards": NETWORK_FAULTS,
-    "by": frozenset({FaultKind.SLOW_NETWORK}),
+    "by": frozenset({FaultKind.SLOW_NETWORK, FaultKind.LAG}),
     "percent": frozenset({FaultKind.LOSSY_NETWORK}),
 }
 _ACTION_FIELDS = ("for", "in", "while", *_PARAMETERS, *(kind.value for kind in FaultKind))
@@ -151,7 +158,7 @@ class Action:
     towards: tuple[str, ...] = ()
     """The other end of a network fault; if empty, all other processes."""
     by_s: float = 0.0
-    """The mean added latency, or how far a clock is ahead."""
+    """The mean added latency, the readers' lag, or how far a clock is ahead."""
     stopped_s: float = 0.0
     """How long a slow process is stopped in each cycle."""
     running_s: float = 0.0
@@ -176,11 +183,11 @@ class Action:
 
     @property
     def is_exclusive(self) -> bool:
-        """Whether the fault must run alone: it is a planned change, or takes away the disk that
-        others need to be undone.
+        """Whether the fault must run alone: it is a planned change or a pause, or takes away the
+        disk that others need to be undone.
         """
         takes_disk = self.on_fleet and self.kind is not FaultKind.WRONG_CLOCK
-        return takes_disk or self.kind in PLANNED_CHANGES
+        return takes_disk or self.kind in {*PLANNED_CHANGES, FaultKind.PAUSE}
 
     def __str__(self) -> str:
         if self.kind in PLANNED_CHANGES:
@@ -257,9 +264,13 @@ def _action(value: Value, fields: Mapping[str, Value], scope: Scope) -> Action:
     kind, named = FaultKind(words[0]), fields[words[0]]
     if kind in _NOT_UNDONE and "for" in fields:
         fields["for"].refuse(f"a {kind} is not undone; leave out `for`")
-    if kind in {*CREDENTIAL_FAULTS, *PLANNED_CHANGES}:
-        parse = _planned_change if kind in PLANNED_CHANGES else _on_credentials
-        return parse(kind, named, fields)
+    own_parsers: dict[FaultKind, Callable[[FaultKind, Value, Mapping[str, Value]], Action]] = {
+        **dict.fromkeys(CREDENTIAL_FAULTS, _on_credentials),
+        **dict.fromkeys(PLANNED_CHANGES, _planned_change),
+        **dict.fromkeys(ROUTINE_EVENTS, partial(_routine_event, scope=scope)),
+    }
+    if kind in own_parsers:
+        return own_parsers[kind](kind, named, fields)
     default_s = 0.0 if kind in _WITHOUT_PAUSE else _DEFAULT_FAULT_S
     for_s = fields["for"].duration_s(0, MAX_DURATION_S) if "for" in fields else default_s
     action = replace(_with_parameters(kind, fields), for_s=for_s)
@@ -279,6 +290,26 @@ def _action(value: Value, fields: Mapping[str, Value], scope: Scope) -> Action:
             action, named, fields, required_regions(scope.regions, named, "this fault")
         )
     return _on_processes(action, named, fields, scope)
+
+
+def _routine_event(
+    kind: FaultKind, named: Value, fields: Mapping[str, Value], scope: Scope
+) -> Action:
+    """Parse `lag`, or `pause`, which lasts until the cluster has resumed."""
+    is_lag = kind is FaultKind.LAG
+    for word in fields.keys() & {"in", "while", *(() if is_lag else ("for",))}:
+        fields[word].refuse(f"`{word}` does not go with {kind}; leave it out")
+    target = named.word((ROUTINE_EVENTS[kind],), f"target of `{kind}`")
+    action = replace(_with_parameters(kind, fields), targets=(target,))
+    if not is_lag:
+        return action
+    if not scope.readers:
+        named.refuse(_NO_READER)
+    return replace(
+        action,
+        for_s=fields["for"].duration_s(0, MAX_DURATION_S) if "for" in fields else _DEFAULT_FAULT_S,
+        by_s=fields["by"].duration_s(0.001, MAX_READER_LAG_S) if "by" in fields else _DEFAULT_LAG_S,
+    )
 
 
 def _on_credentials(kind: FaultKind, named: Value, fields: Mapping[str, Value]) -> Action:

@@ -31,6 +31,7 @@ from lab import (
 )
 from lab.application_spec import ApplicationSpec
 from lab.checkers import errors_end
+from lab.checkers.routine_events import FIRST_REQUEST_IS_SERVED, LAG_IS_TOLERATED
 from lab.deployments.deployment import Deployment
 from lab.display import Display
 from lab.experiment import COMMAND, MAX_CLIENTS, Experiment, WorkloadSpec
@@ -44,7 +45,15 @@ from lab.scenarios import SCENARIOS, NotApplicable, Selection, check_readers
 from lab.verdicts import APPLICATION_RUNS, VERIFIED
 from lab.workloads.command import MAX_TIMEOUT_S, STORED_IDS_OPTION
 
-_ON_APPLICATION = (errors_end.NAME, stored_ids.NAME, COMMAND_SUCCEEDS, VERIFIED, APPLICATION_RUNS)
+_ON_APPLICATION = (
+    LAG_IS_TOLERATED,
+    FIRST_REQUEST_IS_SERVED,
+    errors_end.NAME,
+    stored_ids.NAME,
+    COMMAND_SUCCEEDS,
+    VERIFIED,
+    APPLICATION_RUNS,
+)
 _Verb = Callable[..., None]
 
 

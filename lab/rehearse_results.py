@@ -9,11 +9,14 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 from lab import artifacts, stored_ids
+from lab.checkers.routine_events import FIRST_REQUEST_IS_SERVED, LAG_IS_TOLERATED
 from lab.proxy_pinning import Pinning
 from lab.report.application_errors import frequent_errors
 from lab.result import WARNING, Cause, Recovery, Result, VerdictStatus
 from lab.verdicts import APPLICATION_RUNS
 
+_LEADING = (LAG_IS_TOLERATED, FIRST_REQUEST_IS_SERVED)
+"""The verdicts that say more about their scenario than `errors-end` does."""
 _SHOWN_ERRORS = 2
 _NOT_XML = re.compile("[^\t\n\r -\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 
@@ -76,7 +79,8 @@ def outcome_of(scenario: str, result: Result, report: Path, *, is_named: bool) -
     `is_named` says whether --scenario requested it.
     """
     holds, recovery = result.holds, result.recovery or Recovery()
-    deciding = next(each for each in result.verdicts if each.holds is holds)
+    ranked = sorted(result.verdicts, key=lambda each: each.expectation not in _LEADING)
+    deciding = next(each for each in ranked if each.holds is holds)
     summary, evidence = deciding.summary, list(deciding.evidence)
     for other in result.verdicts:
         if other is deciding:

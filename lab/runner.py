@@ -35,6 +35,7 @@ from lab.experiment import (
 from lab.faults.changes import Changes
 from lab.faults.injector import Injector
 from lab.faults.region_injector import RegionInjector
+from lab.faults.routine_events import RoutineEvents
 from lab.faults.schedule import ScheduledFault, ends_by_itself, plan, within
 from lab.faults_spec import FaultKind
 from lab.redaction import Redactor
@@ -143,14 +144,15 @@ def _run(
     over = threading.Event()
     log = partial(_log, display, clock)
     planned = Changes(experiment, deployment, application, clock, log)
-    injector = Injector(deployment, clock, over, log, planned.execute)
+    sampler = recovery_watch.sampler_of(application, deployment, clock)
+    routine = RoutineEvents(deployment, loads, sampler.suspended, clock, log)
+    injector = Injector(deployment, clock, over, log, planned.execute, routine)
     with (
         sampled(_InstanceSampler(deployment, display, clock), clock) as changes,
         injector.until_judged,
         planned,
         loads,
     ):
-        sampler = recovery_watch.sampler_of(application, deployment, clock)
         with sampler.running():  # its sessions would keep a cluster from pausing
             sampler.await_baseline()
             faults = run_faults(experiment, seed, injector, over, loads, display, clock)
@@ -176,7 +178,8 @@ def _run(
             cluster_verdicts[errors_end.NAME], recovery = errors_end.judge(
                 operations, faults, bound_s, seen
             )
-        cluster_verdicts |= planned.verdicts(operations)
+        on_routine, recovery = routine.judge(recovery)
+        cluster_verdicts |= planned.verdicts(operations) | on_routine
         cluster_verdicts |= _application_verdicts(application, loads, faults, display, clock)
         if experiment.expects(NO_FAILOVER):
             cluster_verdicts[NO_FAILOVER] = verdicts.failover_verdict(

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
+from boreal.client.capacity import scales_to_zero, why_never_paused
 from boreal.system.credential_faults import CredentialEvent
 from lab import builtin_experiments
 from lab.application import Application
@@ -83,6 +84,20 @@ def _bypasses_the_names(application: Application, _cluster: LocalDeployment) -> 
     return ""
 
 
+def _uses_no_reader(application: Application, cluster: LocalDeployment) -> str:
+    symptoms = application.symptoms()
+    if symptoms and symptoms.opened.keys() - {cluster.topology().writer}:
+        return ""
+    return "the application has not connected to a reader"
+
+
+def _does_not_pause(_application: Application, cluster: LocalDeployment) -> str:
+    spec = cluster.call(lambda remote: remote.catalog.get(cluster.config.name)).spec
+    if not scales_to_zero(spec):
+        return "the cluster's minimum capacity is not 0"
+    return why_never_paused(spec)
+
+
 SCENARIOS: Final = {
     each.name: each
     for each in (
@@ -99,6 +114,14 @@ SCENARIOS: Final = {
         ),
         Scenario(name="reboot", what="the writer restarts, and remains the writer"),
         Scenario(name="lost-reader", what="a reader is killed"),
+        Scenario(
+            name="lagging-reader", what="the readers stay a second behind", obstacle=_uses_no_reader
+        ),
+        Scenario(
+            name="resume",
+            what="the cluster pauses, and takes 15 s to resume",
+            obstacle=_does_not_pause,
+        ),
         Scenario(
             name="rotation",
             what="the managed master password is rotated, and sessions end",

@@ -86,7 +86,12 @@ def shrink_(
 
 @main.command("resume")
 @click.option(
-    "--capacity", "ranges", type=_range, metavar="MIN:MAX", multiple=True, default=("0:16", "0:2")
+    "--capacity",
+    "ranges",
+    type=_range,
+    metavar="MIN:MAX",
+    multiple=True,
+    default=("0.5:16", "0.5:2"),
 )
 @click.option("--megabytes", default=10, type=_MEGABYTES, help="Size of the queried table.")
 @click.option("--rounds", default=8, type=click.IntRange(1))

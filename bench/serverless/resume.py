@@ -1,7 +1,6 @@
 """The time from a connection attempt on a paused cluster to the answer to its first query.
 
-With a minimum of 0 ACU that is Aurora's time, which Boreal imitates. The cluster without a range
-shows how long the start itself takes.
+The default ranges begin at 0.5 ACU, since with a minimum of 0 Boreal imitates Aurora's 15 s.
 """
 
 from __future__ import annotations

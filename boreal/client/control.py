@@ -200,6 +200,13 @@ class ControlClient:
                 compute_pb2.GetComputeStatusRequest(), timeout=stretched_s(_DEADLINE_S)
             )
 
+    async def activity(self, name: str) -> compute_pb2.Activity:
+        """Whether clients use an instance, from its agent."""
+        with calling(name, "GetActivity"):
+            return await self._agent(name).GetActivity(
+                compute_pb2.GetActivityRequest(), timeout=stretched_s(_DEADLINE_S)
+            )
+
     async def instances(self, names: Sequence[str]) -> dict[str, compute_pb2.ComputeStatus]:
         """The status of each named instance that answers, by name.
 

@@ -8,12 +8,15 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 from boreal.client.capacity import PAUSE_AFTER_S, scales_to_zero
 from boreal.client.control import ControlClient, Place, connect, if_reachable
-from boreal.concurrency.load_aware_timeout import stretched_s
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BadUsage, NotNow
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+from boreal.rpc.generated.compute_pb2 import Activity
 
 IDLE_WITHIN_S = 15.0
 """How long a requested pause waits for the sessions to end. node-postgres keeps them for 10 s."""
+_RECHECK_S = 3.0
+_PAUSE_S = 20.0
 _NO_AUTO_PAUSE = (
     "a new cluster cannot pause, because this control plane starts and stops no instances; "
     "leave out --pause-after, or use `make compose-up RUNTIME=docker`"
@@ -77,8 +80,32 @@ async def pause(place: Place, idle_within_s: float) -> None:
     Raises NotNow if it stays in use for `idle_within_s`, and BadUsage if it never pauses.
     """
     async with connect(place) as control:
-        if not await control.catalog.pause(place.name, stretched_s(idle_within_s)):
+        if not await pause_if_idle(control, idle_within_s):
             raise NotNow(
                 f"the cluster did not pause, because it stayed in use for {idle_within_s:g} s. An "
                 "idle session is enough, so close the pool's; see docs/auto-pause.md"
             )
+
+
+async def pause_if_idle(control: ControlClient, idle_within_s: float) -> bool:
+    """Pause the cluster, and return True; False if it is still in use after `idle_within_s`.
+
+    A busy machine gets more time only while the instances report no client.
+    """
+    name, timeout = control.cluster, LoadAwareTimeout(idle_within_s + _PAUSE_S)
+    within_s, before = idle_within_s, None
+    while not await control.catalog.pause(name, within_s):
+        serving = (x.name for x in (await control.catalog.get(name)).state.instances if x.serving)
+        now = {each: await if_reachable(control.activity(each)) for each in serving}
+        if before and any(_is_in_use(before.get(each), its) for each, its in now.items()):
+            return False
+        if timeout.is_over():
+            raise NotNow("the idle cluster does not pause; `boreal logs endpoints` says why")
+        within_s, before = _RECHECK_S, now
+    return True
+
+
+def _is_in_use(before: Activity | None, now: Activity | None) -> bool:
+    if before is None or now is None:
+        return False
+    return bool(before.busy and now.busy) or before.client_sessions != now.client_sessions

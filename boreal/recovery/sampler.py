@@ -58,6 +58,7 @@ class Sampler:
         self._aws_statements = aws_statements
         self._sessions: dict[str, tuple[ExitStack, RowsOf]] = {}
         self._counters: dict[str, tuple[int, ...]] = {}
+        self._sampling = threading.Lock()
         self._totals = [0, 0, 0]
         self._samples: list[Sample] = []
         self.errors: Mapping[str, str] = {}
@@ -75,13 +76,23 @@ class Sampler:
 
         def repeat() -> None:
             while not over.wait(_INTERVAL_S):
-                self.take()
+                with self._sampling:
+                    self.take()
 
         with ExitStack() as stack:
             stack.callback(lambda: list(map(self._disconnect, list(self._sessions))))
             self.take()
             stack.callback(stack.enter_context(ThreadPoolExecutor(1)).submit(repeat).result)
             stack.callback(over.set)
+            yield
+
+    @contextmanager
+    def suspended(self) -> Iterator[None]:
+        """Take no sample and keep no session during the block, so that the cluster can pause."""
+        with self._sampling:
+            self.take()
+            for name in list(self._sessions):
+                self._disconnect(name)
             yield
 
     def await_baseline(self) -> None:

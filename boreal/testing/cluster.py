@@ -208,13 +208,13 @@ class Cluster:
         """
         return asyncio.run(instances.fail_over(self._config(), target)).writer
 
-    def pause(self, *, idle_within_s: float = pausing.IDLE_WITHIN_S) -> None:
+    def pause(self, name: str = "", *, idle_within_s: float = pausing.IDLE_WITHIN_S) -> None:
         """Pause a cluster with a `capacity` such as "0:2" now, as if it had been idle for long.
 
         The next connection resumes it, which takes Aurora's 15 seconds. Raises NotNow if a session
-        stays open for `idle_within_s`.
+        stays open for `idle_within_s`. `name` is a cluster that was created through `aws`.
         """
-        asyncio.run(pausing.pause(self._config(), idle_within_s))
+        asyncio.run(pausing.pause(self._config(name), idle_within_s))
 
     def kill(self, process: str) -> None:
         """Kill a process as a crash would. An instance comes back; a storage node does not."""

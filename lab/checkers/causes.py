@@ -49,6 +49,31 @@ SESSION_STATE_IS_LOST = Cause(
     ),
     manual="docs/rehearse.md#channels-and-locks",
 )
+READS_ARE_STALE = Cause(
+    title="reads are stale",
+    remedy="The application seems to expect its own writes at the reader endpoint, and Aurora's "
+    "readers lag. Read at the writer whatever the same request or user has just written.",
+    settings=("to find all such reads: boreal exec --reader-lag 100ms -- YOUR-TESTS",),
+    manual="docs/readers.md#testing-with-a-lag",
+)
+GIVES_UP_ON_A_RESUME = Cause(
+    title="the application gives up on a resume",
+    remedy="A paused cluster takes 15 s to answer. Allow 30 s for connecting, also in the timeouts "
+    "of the pool, the request and the check, or retry for that long.",
+    settings=(
+        "libpq: connect_timeout=30; PyMySQL: read_timeout=30",
+        "the Data API: repeat the call after DatabaseResumingException",
+        "or keep the cluster running, with a minimum capacity of 0.5",
+    ),
+    manual="docs/auto-pause.md#resuming",
+)
+POOL_PREVENTS_THE_PAUSE = Cause(
+    title="the pool prevents the pause",
+    remedy="Any session keeps Aurora running, even an idle one, so the minimum capacity of 0 saves "
+    "nothing. Have the pool close all its idle connections, and do not poll the database.",
+    settings=("for the rehearsal, give the pool an idle timeout of at most 10 s",),
+    manual="docs/auto-pause.md#resuming",
+)
 WRAPPER_MISSES_THE_WRITER = Cause(
     title="AWS's Python wrapper misses the new writer",
     remedy="Its default plugin, failover_v2, does not replace its monitor's connection when a "

@@ -14,6 +14,7 @@ from lab.faults_spec import (
     FLEET_CHANGES,
     PLANNED_CHANGES,
     READER,
+    ROUTINE_EVENTS,
     WRITER,
     WRITERS_ZONE,
     FaultKind,
@@ -40,6 +41,7 @@ def unsupported(experiment: Experiment) -> list[str]:
     return [
         *sorted(experiment.fault_kinds & {FaultKind.CLONE, FaultKind.REBOOT, *FLEET_CHANGES}),
         *sorted(experiment.fault_kinds & {*CREDENTIAL_FAULTS, *PLANNED_CHANGES}),
+        *sorted(experiment.fault_kinds & ROUTINE_EVENTS.keys()),
         *(name for name in ("regions", "capacity") if getattr(experiment, name)),
         *experiment.own_fleet_features,
     ]
@@ -58,6 +60,11 @@ def check(experiment: Experiment) -> None:
         raise BadUsage(
             f"{experiment.name} uses {min(kinds)}, which works through files in a local cluster's "
             "directory. Run it without --against"
+        )
+    if kinds := experiment.fault_kinds & ROUTINE_EVENTS.keys():
+        raise BadUsage(
+            f"{experiment.name} uses {min(kinds)}, for which the lab keeps calls open to a local "
+            "cluster's processes. Run it without --against"
         )
     if words := unsupported(experiment):
         raise BadUsage(

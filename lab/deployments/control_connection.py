@@ -51,11 +51,14 @@ class ControlConnection:
         self,
         config: ClusterConfig,
         context: Callable[[ControlClient], AbstractAsyncContextManager[object]],
-    ) -> None:
-        """Enter an async context of a cluster's control client, and leave it when this connection
-        ends.
+    ) -> Callable[[], None]:
+        """Enter an async context of a cluster's control client, and return a function that leaves
+        it. The end of this connection does so too.
         """
-        self.call(config, lambda remote: self._stack.enter_async_context(context(remote)))
+        entered = AsyncExitStack()
+        self.call(config, lambda remote: entered.enter_async_context(context(remote)))
+        self._stack.push_async_callback(entered.aclose)
+        return lambda: self.call(config, lambda _: entered.aclose())
 
     async def _call(self, config: ClusterConfig, request: Request[_T]) -> _T:
         # A client knows the agents that there were when it was made.

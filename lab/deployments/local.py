@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import shutil
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
 
@@ -49,6 +50,7 @@ class LocalDeployment:
         """The database that `dsn` names; empty for the engine's default."""
         self._control = control or ControlConnection()
         self._crash_log = CrashLog()
+        self._holds = ExitStack()
 
     @property
     def config(self) -> ClusterConfig:
@@ -107,7 +109,27 @@ class LocalDeployment:
     def hold(self) -> None:
         """Resume the cluster if it has paused, and keep it from pausing while `connected`."""
         config = self.config
-        self._control.enter(config, lambda remote: remote.catalog.hold(config.name))
+        self._holds.callback(self._control.enter(config, lambda x: x.catalog.hold(config.name)))
+
+    @contextmanager
+    def unheld(self) -> Iterator[None]:
+        """Let the cluster pause inside the block, and `hold` it afterwards."""
+        self._holds.close()
+        try:
+            yield
+        finally:
+            self.hold()
+
+    @contextmanager
+    def entered(
+        self, context: Callable[[ControlClient], AbstractAsyncContextManager[object]]
+    ) -> Iterator[None]:
+        """Stay in an async context of the cluster's control client during the block."""
+        leave = self._control.enter(self.config, context)
+        try:
+            yield
+        finally:
+            leave()
 
     def reboot(self, names: Sequence[str]) -> None:
         """Reboot instances as `aws rds reboot-db-instance` does, and wait until they serve

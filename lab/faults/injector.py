@@ -19,6 +19,7 @@ from lab.deployments.machine import MachineDeployment
 from lab.faults import clone, credentials, slow_process
 from lab.faults.fleet_changes import FleetChanges
 from lab.faults.journal import Journal, UndoAction
+from lab.faults.routine_events import RoutineEvents
 from lab.faults.schedule import ScheduledFault
 from lab.faults.targets import Topology, choose
 from lab.faults_spec import (
@@ -30,6 +31,7 @@ from lab.faults_spec import (
     NEW_NODE,
     PLANNED_CHANGES,
     READER,
+    ROUTINE_EVENTS,
     Action,
     FaultKind,
 )
@@ -88,9 +90,10 @@ class Injector:
         over: threading.Event,
         log: Callable[[str], None],
         change: Callable[[Action], Fault] | None = None,
+        routine: RoutineEvents | None = None,
     ) -> None:
         """`change` carries out the planned changes, which leave nothing to undo."""
-        self._change = change
+        self._change, self._routine = change, routine
         self._deployment = deployment
         self._clock = clock
         self._over = over
@@ -123,6 +126,12 @@ class Injector:
         action = scheduled.action
         if self._change and action.kind in PLANNED_CHANGES:
             return self._change(action)
+        if self._routine and action.kind in ROUTINE_EVENTS:
+            return self._routine.execute(action, self._over)
+        return self._execute(scheduled)
+
+    def _execute(self, scheduled: ScheduledFault) -> Fault:
+        action = scheduled.action
         hit: tuple[str, ...]
         missed: tuple[str, ...] = ()
         recent = self._fleet.await_step(action.awaits) if action.awaits else None

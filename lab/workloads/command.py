@@ -7,8 +7,9 @@ import tempfile
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 from random import Random
 from types import MappingProxyType
@@ -78,13 +79,16 @@ class Command(Workload):
             )
         return seconds
 
-    def attempt(self, check_id: str = "") -> str:
+    def attempt(self, check_id: str = "", extra_s: float = 0.0) -> str:
         """Run the command once, and return its error with the end of its output; empty if it
         succeeds.
 
         `check_id` is the id that the command gets in its environment; by default a new one.
+        `extra_s` is added to its timeout.
         """
-        return self._error_of(self.run, self.timeout_s, {ID_VARIABLE: check_id or next(self.ids)})
+        return self._error_of(
+            self.run, self.timeout_s + extra_s, {ID_VARIABLE: check_id or next(self.ids)}
+        )
 
     def await_verified(self) -> str:
         """Run `verify` until it succeeds or `stored_timeout_s` is over, and return its last error.
@@ -141,7 +145,8 @@ class CommandClients:
         self._history: list[Operation] = []
         self._outcomes = Counter[Outcome]()
         self._asked_s: dict[int, float] = {}
-        self._lock = threading.Lock()
+        self._is_suspended = False
+        self._lock = threading.Condition()
         self._stopping = threading.Event()
         self._pool = ThreadPoolExecutor(clients)
         self._running: list[Future[None]] = []
@@ -169,27 +174,52 @@ class CommandClients:
         with self._lock:
             return list(self._history), list(self._asked_s.values())
 
+    @contextmanager
+    def suspended(self) -> Iterator[None]:
+        """Wait for the commands in progress, and begin no other during the block."""
+        try:
+            with self._lock:
+                self._is_suspended = True
+                self._lock.wait_for(lambda: not self._asked_s, self._workload.timeout_s)
+            yield
+        finally:
+            with self._lock:
+                self._is_suspended = False
+                self._lock.notify_all()
+
+    def run_once(self, extra_s: float) -> Operation:
+        """Run the command as one more client, with `extra_s` added to its timeout."""
+        with self._lock:
+            self._asked_s[self._count] = self._clock()
+        return self._operate(self._count, next(self._workload.client_numbers), extra_s)
+
     def _run(self, index: int) -> None:
         client = next(self._workload.client_numbers)
         pause_s = self._interval_s * index / self._count
         while not self._stopping.wait(pause_s):
             with self._lock:
-                asked_s = self._asked_s[index] = self._clock()
-            check_id = next(self._workload.ids)
-            error = self._workload.attempt(check_id)
+                self._lock.wait_for(lambda: not self._is_suspended)
+                self._asked_s[index] = self._clock()
+            operation = self._operate(index, client)
+            if operation.error:
+                client = next(self._workload.client_numbers)
+            pause_s = operation.asked_s + self._interval_s - self._clock()
+
+    def _operate(self, index: int, client: int, extra_s: float = 0.0) -> Operation:
+        """Run and record the pending operation of the thread `index`."""
+        check_id = next(self._workload.ids)
+        error = self._workload.attempt(check_id, extra_s)
+        with self._lock:
             operation = Operation(
                 workload=self._workload.name,
                 client=client,
-                asked_s=asked_s,
+                asked_s=self._asked_s.pop(index),
                 ended_s=self._clock(),
                 outcome=Outcome.UNKNOWN if error else Outcome.OK,
                 steps=((COMMAND_STEP, check_id),),
                 error=error,
             )
-            with self._lock:
-                del self._asked_s[index]
-                self._history.append(operation)
-                self._outcomes[operation.outcome] += 1
-            if error:
-                client = next(self._workload.client_numbers)
-            pause_s = asked_s + self._interval_s - self._clock()
+            self._history.append(operation)
+            self._outcomes[operation.outcome] += 1
+            self._lock.notify_all()
+        return operation

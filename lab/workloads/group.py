@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import ExitStack, closing
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from typing import Self
 
@@ -119,11 +120,28 @@ class WorkloadGroup:
 
     def commands_so_far(self) -> tuple[list[Operation], list[float]]:
         """The command workloads' finished operations, and the start times of their pending ones."""
-        found = [each.so_far() for each in self._clients if isinstance(each, CommandClients)]
+        found = [each.so_far() for each in self._command_clients]
         return (
             [operation for ended, _ in found for operation in ended],
             [asked_s for _, pending_s in found for asked_s in pending_s],
         )
+
+    @contextmanager
+    def suspended(self) -> Iterator[None]:
+        """Keep the command workloads from running during the block."""
+        with ExitStack() as stack:
+            for each in self._command_clients:
+                stack.enter_context(each.suspended())
+            yield
+
+    def run_commands_once(self, extra_s: float) -> list[Operation]:
+        """Run each command workload once, all at the same time, with a longer timeout."""
+        with ThreadPoolExecutor(len(self.commands) or 1) as pool:
+            return list(pool.map(lambda each: each.run_once(extra_s), self._command_clients))
+
+    @property
+    def _command_clients(self) -> list[CommandClients]:
+        return [each for each in self._clients if isinstance(each, CommandClients)]
 
     def stop(self) -> None:
         """Stop the clients, and collect their histories."""

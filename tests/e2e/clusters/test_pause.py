@@ -55,6 +55,7 @@ def test_a_pause_cuts_no_session_and_keeps_what_a_restart_keeps(
             direct.execute(OUTLAST_THE_TIMEOUT)
     await_pause(dev)
     until(lambda: not observed.exists(), "Prometheus to be told of the pause")
+    assert dev.boreal("status").startswith("the cluster is paused")
 
     with dev.connect(host=dev.config.hosts.instances["db-1"]) as session:
         for query, expected in {

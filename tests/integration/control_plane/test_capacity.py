@@ -106,3 +106,19 @@ async def test_an_external_instance_has_the_range_from_its_first_heartbeat(tmp_p
         assert await told() == 8
         await catalog.update("", lambda spec: setattr(spec.instances[0], "serverless", False))
         assert await told() is None
+
+
+@pytest.mark.parametrize(("capacity", "is_slow"), [("0:2", True), ("0.5:2", False)])
+async def test_only_a_minimum_of_0_resumes_slowly_and_not_for_a_verb(tmp_path, capacity, is_slow):
+    async with served(tmp_path) as (channel, clusters, _):
+        catalog, entry = CatalogClient(channel), clusters.get("")
+        spec = (await catalog.update("", lambda spec: set_range(spec, parse(capacity)))).spec
+        spec.power = ClusterSpec.PAUSED
+        entry.save(spec)
+        await catalog.resume(spec)
+        resumed = await catalog.get("")
+        assert (resumed.spec.power, resumed.state.resuming) == (ClusterSpec.RUNNING, is_slow)
+        async with catalog.hold("") as held:
+            assert not held.state.resuming
+        with pytest.raises(BadUsage, match="auto-pause is off"):
+            await catalog.pause("", TIMEOUT_S)

@@ -147,3 +147,18 @@ async def test_a_connection_resumes_a_paused_cluster_but_not_a_stopped_one(fleet
     catalog.changed.notify()
     await answer_at(catalog.port)
     await until_async(lambda: spec.power == ClusterSpec.RUNNING)
+
+
+async def test_connections_wait_while_the_cluster_is_resuming(fleet):
+    catalog, *_ = fleet
+    catalog.entry.state.resuming = True
+    catalog.changed.notify()
+
+    async def is_held():
+        waiting = asyncio.ensure_future(answer_at(catalog.port))
+        return None if (await asyncio.wait([waiting], timeout=1))[0] else [waiting]
+
+    (waiting,) = await until_async(is_held)
+    catalog.entry.state.resuming = False
+    catalog.changed.notify()
+    assert await waiting == b"db-1"

@@ -83,6 +83,10 @@ class FakeCatalog:
         self.entries[name].spec.CopyFrom(spec)
         return await self.get(name)
 
+    async def resume(self, spec):
+        entry = self.entries[spec.name]
+        entry.spec.power, entry.state.resuming = ClusterSpec.RUNNING, True
+
     async def delete(self, name, *, uid, final_snapshot=None):
         assert self.entries[name].spec.uid == uid
         if final_snapshot:

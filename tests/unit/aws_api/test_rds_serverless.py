@@ -5,9 +5,13 @@ Method: the handlers on an in-memory catalog.
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
+from aws_api.rds.data_api_targets import target
 from aws_api.rds.options import SCALING
+from aws_api.wire.errors import AwsError
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
 from tests.support.aws_api.fake_control import ENGINE
 
@@ -89,3 +93,25 @@ def test_a_refused_range_changes_nothing(rds, bad):
     rds.create("app", **{SCALING: RANGE})
     assert rds.refusal("ModifyDBCluster", **APP, **{SCALING: bad}).code == "InvalidParameterValue"
     assert stored(rds) == (2, 8, 0)
+
+
+def test_the_data_api_refuses_calls_while_a_minimum_of_0_resumes(rds):
+    def refusal():
+        rds.context.watched = None  # the fake catalog has no watch
+        with pytest.raises(AwsError) as refused:
+            asyncio.run(target(rds.context, arn, "no-such-secret", ""))
+        return refused.value.code
+
+    rds.catalog.add(ClusterSpec(name="app"))
+    arn = rds("ModifyDBCluster", **APP, **{SCALING: RANGE})["DBCluster"]["DBClusterArn"]
+    add(rds, "one", "db.serverless")
+    rds("EnableHttpEndpoint", ResourceArn=arn)
+    entry = rds.catalog.entries["app"]
+    entry.state.placement.internal_endpoint = "127.0.0.1:1"
+    entry.spec.power = ClusterSpec.PAUSED
+    assert refusal() == "SecretsErrorException"
+    entry.spec.capacity.min_acu = 0
+    assert [refusal(), refusal()] == ["DatabaseResumingException"] * 2
+    assert entry.spec.power == ClusterSpec.RUNNING
+    entry.state.resuming = False
+    assert refusal() == "SecretsErrorException"

@@ -5,6 +5,7 @@ Method: the pure parts with made-up topologies; the journal in a real directory.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -51,6 +52,13 @@ def test_a_plan_is_in_order_and_ends_before_the_load() -> None:
 def test_targets_resolve_to_processes(targets: tuple[str, ...], hit: set[str]) -> None:
     for seed in range(5):
         assert set(choose(targets, _ALL, (), seed)) == hit
+
+
+def test_the_writers_zone_has_its_storage_and_all_its_running_instances() -> None:
+    zones = {"db-1": "a", "db-2": "c", "db-3": "c", "db-4": "c"}
+    topology = replace(_ALL, writer="db-3", instance_zones=zones)
+    assert choose(("writers-zone",), topology, (), 1) == ("db-2", "db-3", "sn-5", "sn-6")
+    assert choose(("writers-zone",), replace(topology, writer=None), (), 1) == ()
 
 
 def test_a_zone_and_one_more_are_three_nodes() -> None:
