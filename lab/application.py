@@ -11,6 +11,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import IO
 
@@ -219,7 +220,7 @@ def started(
     if not any(check.stored_ids for check in checks):
         _refuse_independent(checks, redactor)
     (metrics_port,) = free_ports(1)
-    command = through_exec(spec, data_dir, f"--metrics-port={metrics_port}")
+    command = _through_exec(spec, data_dir, f"--metrics-port={metrics_port}")
     with tempfile.TemporaryFile() as output, ProcessGroup(command, output) as group:
         try:
             application = Application(group, output, metrics_port, redactor, data_dir, spec.proxy)
@@ -237,7 +238,7 @@ def set_up(spec: ApplicationSpec, data_dir: Path, log: Path) -> None:
     redactor = Redactor(state_dir=data_dir)
     with tempfile.TemporaryFile() as output:
         try:
-            with ProcessGroup(through_exec(spec, data_dir, "--no-redirect"), output) as group:
+            with ProcessGroup(as_tool(spec, data_dir), output) as group:
                 code = group.process.wait(_SETUP_TIMEOUT_S)
         except subprocess.TimeoutExpired:
             what = f"the set-up command did not end within {_SETUP_TIMEOUT_S:.0f} s"
@@ -254,7 +255,14 @@ def _failure(what: str, output: IO[bytes], redactor: Redactor) -> ProcessFailed:
     return ProcessFailed(f"{what}\nIts output ends with:\n{printed}" if printed else what)
 
 
-def through_exec(spec: ApplicationSpec, data_dir: Path, *options: str) -> Sequence[str]:
+def as_tool(spec: ApplicationSpec, data_dir: Path) -> Sequence[str]:
+    """The command line of a migration or an infrastructure tool: it bypasses the proxy, and the AWS
+    API tells it the usual endpoints, which it may store.
+    """
+    return _through_exec(replace(spec, proxy=""), data_dir, "--no-redirect")
+
+
+def _through_exec(spec: ApplicationSpec, data_dir: Path, *options: str) -> Sequence[str]:
     """The command line that runs a command through `boreal exec`."""
     return (
         *(*AS_MODULE, "boreal_cli.main", "exec", f"--data-dir={data_dir}"),

@@ -14,7 +14,7 @@ from typing import Final, Self
 from boreal.local import cluster
 from boreal.names import FORMER_BLUE
 from boreal.testing import blue_green
-from lab.application import Application, through_exec
+from lab.application import Application, as_tool
 from lab.application_spec import ApplicationSpec
 from lab.checkers import errors_end
 from lab.checkers.causes import LOCK_IS_HELD
@@ -80,7 +80,7 @@ class Changes:
 
     def _run(self, action: Action) -> Fault:
         data_dir, began_s = self._deployment.state_dir, self._clock()
-        command = through_exec(replace(self._spec, run=action.command), data_dir)
+        command = as_tool(replace(self._spec, run=action.command), data_dir)
         self._log("running the command")
         with tempfile.TemporaryFile() as output:
             with ProcessGroup(command, output) as group:
