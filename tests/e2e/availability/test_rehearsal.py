@@ -4,7 +4,6 @@ Method: private endpoints of the suite's fleet, with handed-over and with relaye
 one killed writer. integration/control_plane/test_resolver.py has the host names.
 """
 
-import json
 import os
 import signal
 import subprocess
@@ -20,7 +19,6 @@ from psycopg.conninfo import conninfo_to_dict
 from boreal.local.ports import free_ports
 from boreal.operations.rehearsal import Rehearsal, private_endpoints
 from tests.e2e.roles import settled
-from tests.support.aws_account import Account
 from tests.support.command import BOREAL
 from tests.support.waiting import TIMEOUT_S, until
 
@@ -152,43 +150,3 @@ def test_the_command_has_the_variables_and_its_endpoints_end_with_it(cluster):
             process.communicate("\n", TIMEOUT_S)
         assert process.returncode == code
         until(lambda pid=endpoints: not runs(pid), "the endpoints to end")
-
-
-_LOOK_UP = """
-import json, os, sys, botocore.session
-client = botocore.session.Session().create_client
-(found,) = client("rds").describe_db_clusters(DBClusterIdentifier="main")["DBClusters"]
-told = found["Endpoint"], found["ReaderEndpoint"], str(found["Port"])
-given = [os.environ[name] for name in ("PGHOST", "DATABASE_READER_HOST", "PGPORT")]
-print(json.dumps([told, given]), flush=True)
-if sys.argv[1:]:
-    import psycopg
-    for port in (found["Port"], 1):
-        token = client("rds").generate_db_auth_token(told[0], port, "by_token")
-        try:
-            psycopg.connect(user="by_token", password=token, sslmode="require").close()
-            print("admitted")
-        except psycopg.OperationalError:
-            print("refused")
-"""
-
-
-def test_the_aws_api_tells_a_program_its_endpoints_and_takes_tokens_for_them(cluster):
-    Account(cluster.boreal("aws-env")).client("rds").modify_db_cluster(
-        DBClusterIdentifier="main", EnableIAMDatabaseAuthentication=True, ApplyImmediately=True
-    )
-    cluster.query("create user by_token in role rds_iam")
-
-    def run(option, *arguments):
-        command = (BOREAL, "exec", f"--data-dir={cluster.directory}", option, "--", sys.executable)
-        first, *rest = subprocess.check_output(
-            (*command, "-c", _LOOK_UP, *arguments), text=True, timeout=2 * TIMEOUT_S
-        ).splitlines()
-        return *json.loads(first), rest
-
-    try:
-        told, given, logins = run("--addresses", "log in")
-        assert (told, logins) == (given, ["admitted", "refused"])
-        assert run("--no-redirect")[0][2] == str(cluster.config.postgres_port)
-    finally:
-        cluster.query("drop user by_token")

@@ -20,6 +20,7 @@ from boreal.local.ports import free_ports
 from boreal.testing import Cluster
 from lab.scenarios import SCENARIOS
 from tests.released.json_fields import check_fields
+from tests.support.aws_account import Account
 from tests.support.command import BOREAL
 from tests.support.lab import pooled_server
 from tests.support.lab.processes import is_running
@@ -127,3 +128,43 @@ def test_a_pool_is_judged_within_a_test():
             rehearsal.assert_recovers(lambda: None, lambda: None, within_s=0)
         careful.close()
         naive.close()
+
+
+_LOOK_UP = """
+import json, os, sys, botocore.session
+client = botocore.session.Session().create_client
+(found,) = client("rds").describe_db_clusters(DBClusterIdentifier="main")["DBClusters"]
+told = found["Endpoint"], found["ReaderEndpoint"], str(found["Port"])
+given = [os.environ[name] for name in ("PGHOST", "DATABASE_READER_HOST", "PGPORT")]
+print(json.dumps([told, given]), flush=True)
+if sys.argv[1:]:
+    import psycopg
+    for port in (found["Port"], 1):
+        token = client("rds").generate_db_auth_token(told[0], port, "by_token")
+        try:
+            psycopg.connect(user="by_token", password=token, sslmode="require").close()
+            print("admitted")
+        except psycopg.OperationalError:
+            print("refused")
+"""
+
+
+def test_the_aws_api_tells_a_program_its_endpoints_and_takes_tokens_for_them(cluster):
+    Account(cluster.boreal("aws-env")).client("rds").modify_db_cluster(
+        DBClusterIdentifier="main", EnableIAMDatabaseAuthentication=True, ApplyImmediately=True
+    )
+    cluster.query("create user by_token in role rds_iam")
+
+    def run(option, *arguments):
+        command = (BOREAL, "exec", f"--data-dir={cluster.directory}", option, "--", sys.executable)
+        first, *rest = subprocess.check_output(
+            (*command, "-c", _LOOK_UP, *arguments), text=True, timeout=2 * TIMEOUT_S
+        ).splitlines()
+        return *json.loads(first), rest
+
+    try:
+        told, given, logins = run("--addresses", "log in")
+        assert (told, logins) == (given, ["admitted", "refused"])
+        assert run("--no-redirect")[0][2] == str(cluster.config.postgres_port)
+    finally:
+        cluster.query("drop user by_token")
