@@ -6,7 +6,7 @@ import json
 import shlex
 import shutil
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
@@ -17,43 +17,24 @@ from rich.console import Console
 from boreal.client.durations import parse_seconds
 from boreal.errors import BadUsage, BorealError
 from boreal.operations import stored_writes
-from boreal.operations.aws_traffic import api_metrics
 from boreal.operations.interrupt import interrupt_on_termination
 from boreal.operations.new_cluster import NewCluster
-from boreal_cli.common import Verbs, not_empty, on_command_line
+from boreal_cli.common import Verbs, not_empty
 from boreal_cli.new_cluster_options import new_cluster_options
 from lab import (
     application_spec,
     artifacts,
-    cluster_fixture,
-    runner,
-    stored_ids,
 )
 from lab.application_spec import ApplicationSpec
-from lab.checkers import errors_end
-from lab.checkers.routine_events import FIRST_REQUEST_IS_SERVED, LAG_IS_TOLERATED
-from lab.deployments.deployment import Deployment
 from lab.display import Display
-from lab.experiment import COMMAND, MAX_CLIENTS, Experiment, WorkloadSpec
-from lab.faults.changes import COMMAND_SUCCEEDS
+from lab.experiment import COMMAND, MAX_CLIENTS, WorkloadSpec
 from lab.faults_spec import MAX_DURATION_S
-from lab.proxy_pinning import pinning
 from lab.rehearse_cluster import ClusterChoice, where
-from lab.rehearse_results import Outcome, as_junit, conclusion, outcome_of, with_failed_warnings
-from lab.result import Result, VerdictStatus
-from lab.scenarios import SCENARIOS, NotApplicable, Selection, check_readers
-from lab.verdicts import APPLICATION_RUNS, VERIFIED
+from lab.rehearse_results import Outcome, as_junit, conclusion, outcome_of
+from lab.rehearse_run import run_scenarios, void_outcome
+from lab.scenarios import SCENARIOS
 from lab.workloads.command import MAX_TIMEOUT_S, STORED_IDS_OPTION
 
-_ON_APPLICATION = (
-    LAG_IS_TOLERATED,
-    FIRST_REQUEST_IS_SERVED,
-    errors_end.NAME,
-    stored_ids.NAME,
-    COMMAND_SUCCEEDS,
-    VERIFIED,
-    APPLICATION_RUNS,
-)
 _Verb = Callable[..., None]
 
 
@@ -342,9 +323,9 @@ def rehearse(
     )
     outcomes: list[Outcome] = []
     try:
-        outcomes.extend(_run(experiments, choice, report_dir, judge))
+        outcomes.extend(run_scenarios(experiments, choice, report_dir, judge))
     except BorealError as error:
-        outcomes += (_void(name, error) for name in list(experiments)[len(outcomes) :])
+        outcomes += (void_outcome(name, error) for name in list(experiments)[len(outcomes) :])
         _publish(outcomes, junit, as_json=as_json)
         raise
     _publish(outcomes, junit, as_json=as_json)
@@ -368,100 +349,12 @@ def _check_commands(command: Sequence[str], checks: Sequence[str], setups: Seque
         )
 
 
-def _void(scenario: str, error: BorealError) -> Outcome:
-    return Outcome(scenario=scenario, holds=VerdictStatus.VOID, summary=error.message)
-
-
 def _publish(outcomes: Sequence[Outcome], junit: Path | None, *, as_json: bool) -> None:
     """Write the outcomes as JSON and as JUnit XML, if requested, even if no scenario could run."""
     if as_json:
         click.echo(json.dumps([asdict(each) for each in outcomes], indent=2))
     if junit:
         junit.write_bytes(as_junit(outcomes))
-
-
-def _run(
-    experiments: dict[str, Experiment],
-    choice: ClusterChoice,
-    report_dir: Path,
-    judge: Callable[[str, Result, Path], Outcome],
-) -> Iterator[Outcome]:
-    """Run the scenarios on one cluster, and yield their outcomes.
-
-    An error in the set-up or in the first scenario ends the rehearsal.
-    """
-    progress, context = Display(Console(stderr=True)), click.get_current_context()
-    cluster_fixture.undo_leftovers()
-    largest = max(experiments.values(), key=lambda each: each.readers)
-    with choice.prepared(largest, report_dir, progress) as deployment:
-        proxy = choice.proxy(deployment, progress)
-        selection = Selection(
-            list(experiments), deployment, has_command=bool(context.params["during"])
-        )
-        for number, (name, experiment) in enumerate(experiments.items(), 1):
-            progress.log(f"[{number}/{len(experiments)}] {name}: {experiment.description}")
-            try:
-                selection.check(name)
-                check_readers(experiment, deployment)
-                before = api_metrics(deployment.state_dir) if proxy else []
-                command, on_ready = _command_line(context, name), partial(selection.check, name)
-                result = runner.run(
-                    _through(proxy, experiment), 1, deployment, progress, command, on_ready
-                )
-            except NotApplicable as why:
-                outcome = Outcome(
-                    scenario=name,
-                    holds=VerdictStatus.VOID,
-                    summary=f"does not apply: {why}",
-                    skipped=not context.params["scenarios"],
-                )
-            except BorealError as error:
-                if number == 1:
-                    raise
-                outcome = _void(name, error)
-            else:
-                if context.params["fail_on_warning"]:
-                    result = with_failed_warnings(result)
-                outcome = judge(name, result, _save(result, report_dir, deployment))
-                if proxy:
-                    pinned = pinning(proxy, before, api_metrics(deployment.state_dir))
-                    outcome = replace(outcome, pinning=pinned)
-            progress.status_line(outcome.holds, outcome.summary)
-            yield outcome
-
-
-def _through(proxy: str, experiment: Experiment) -> Experiment:
-    application = experiment.application and replace(experiment.application, proxy=proxy)
-    return replace(experiment, application=application)
-
-
-def _save(result: Result, report_dir: Path, deployment: Deployment) -> Path:
-    """Save a scenario's report, and return its path.
-
-    The cluster's logs are kept only if something besides the application went wrong.
-    """
-    others = (each for each in result.verdicts if each.expectation not in _ON_APPLICATION)
-    is_well = all(each.holds is VerdictStatus.PASSED for each in others)
-    page = report_dir / f"{result.name}.html"
-    artifacts.save(result, page, None if is_well else deployment.state_dir / "logs")
-    return page
-
-
-def _command_line(context: click.Context, scenario: str) -> str:
-    """The command that repeats one scenario."""
-    words = ["boreal", "rehearse", "--scenario", scenario]
-    for option in context.command.params:
-        name = option.name or ""
-        if name in {"command", "scenarios", "as_json", "junit"} or not on_command_line(
-            context, name
-        ):
-            continue
-        given = context.params[name]
-        for value in given if isinstance(given, tuple) else (given,):
-            words.append(option.secondary_opts[0] if value is False else option.opts[0])
-            if not isinstance(value, bool):
-                words.append(f"{value:g}s" if name.endswith("_s") else str(value))
-    return shlex.join([*words, "--", *context.params["command"]])
 
 
 def _print(outcomes: Sequence[Outcome], display: Display) -> None:

@@ -115,7 +115,9 @@ def test_the_scenarios_reach_idle_sessions_and_requests_in_flight():
 
 def test_every_check_runs(tmp_path, monkeypatch):
     given = []
-    monkeypatch.setattr(rehearse, "_run", lambda experiments, *_: given.append(experiments) or ())
+    monkeypatch.setattr(
+        rehearse, "run_scenarios", lambda experiments, *_: given.append(experiments) or ()
+    )
     options = ("--check=read", "--check=write", "--json", f"--report-dir={tmp_path}")
     CliRunner().invoke(rehearse.main, ["rehearse", *options, "--", "true"])
     assert [load.options["run"] for load in given[0]["reboot"].loads] == ["read", "write"]
