@@ -61,7 +61,8 @@ def test_an_application_goes_through_the_proxy(tmp_path, engine):
     assert found["holds"] == "passed", found
     pinning = found["pinning"]
     assert 0 < pinning["pinned"] <= pinning["sessions"]
-    statement = "set @shop = ?" if engine == "mysql" else "set shop.key = ?"
+    # Only the first such statement counts, and on MySQL `lab.sessions` sends one of its own.
+    statement = "set sql_select_limit = ?" if engine == "mysql" else "set shop.key = ?"
     assert pinning["statements"][0]["statement"] == statement
     output = (tmp_path / "rehearse-failover.application.log").read_text()
     assert f"://{shop_stack.USER}:" in output
