@@ -140,7 +140,8 @@ async def redirected(
     result = await handler(operation, parameters, caller)
     if operation not in _OPERATIONS or not (mark := mark_in(caller.user_agent)):
         return result
-    cluster = (await context.inventory()).entries.get(mark.cluster)
+    entries = (await context.inventory()).entries.values()
+    cluster = next((each for each in entries if each.spec.uid == mark.uid), None)
     if not isinstance(cluster, Cluster):
         return result
     return dict(redirection(cluster, context.region, mark).apply(result))

@@ -143,3 +143,7 @@ FORMER_BLUE: Final = "former-blue"
 def switchover_socket(endpoints_pid: int) -> str:
     """The abstract Unix socket at which private endpoints take requests for a switchover."""
     return f"\0boreal-switchover-{endpoints_pid}"
+
+
+EXEC_CLUSTER_VARIABLE: Final = "BOREAL_EXEC_CLUSTER"
+"""The variable by which `boreal exec` makes its cluster the default of its program's verbs."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import os
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import wraps
@@ -15,6 +16,7 @@ from click.core import ParameterSource
 from boreal.client.notes import show_note
 from boreal.errors import BadUsage, BorealError, Internal
 from boreal.local import cluster
+from boreal.names import EXEC_CLUSTER_VARIABLE
 from boreal.operations import interrupt
 from boreal.operations.printable import printable
 from boreal_cli.local_verbs import LOCAL_VERBS
@@ -183,7 +185,10 @@ def cluster_option(verb: Callable[..., Any]) -> Callable[..., Any]:
 
     @wraps(verb)
     def run(*arguments: Any, data_dir: Path, cluster_name: str, **options: Any) -> Any:
-        click.get_current_context().meta[_CLUSTER] = cluster_name
+        context = click.get_current_context()
+        if not (cluster_name or on_command_line(context, "data_dir") or _elsewhere()):
+            cluster_name = os.environ.get(EXEC_CLUSTER_VARIABLE, "")
+        context.meta[_CLUSTER] = cluster_name
         home = data_dir
         if cluster_name and not _elsewhere():
             from boreal.operations.clusters import directory

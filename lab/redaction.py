@@ -22,8 +22,14 @@ from boreal.local import aws, cluster, master_login
 from lab.result import Result
 from lab.sessions import engine_of
 
-_BY_CONTEXT = (r"(?<=://)[^\s:/@]*:(?P<password>[^\s/@]+)@", r"X-Amz-Signature=(?P<token>\w+)")
-"""The secrets that an application fetches or derives: a URL's password, and an IAM token."""
+_BY_CONTEXT = (
+    r"(?<=://)[^\s:/@]*:(?P<password>[^\s/@]+)@",
+    r"\b(?:PGPASSWORD|MYSQL_PWD)=(?P<variable>\S+)",
+    r"X-Amz-Signature=(?P<token>\w+)",
+)
+"""The secrets that are known by their place: a password in a URL or in a client's variable, and an
+IAM token.
+"""
 _BASE64_GROUP_BYTES = 3
 
 
@@ -105,7 +111,9 @@ class Redactor:
         if self.state_dir and (self.state_dir / "cluster.json").exists():
             config = cluster.load(self.state_dir)
             yield from (config.password, config.fleet.master_password)
-            if login := master_login.read(self.state_dir):
-                yield login.password
+            # A clone's application gets the password of the clone's source.
+            for home in config.fleet.directory.glob(f"{cluster.CLUSTERS}/*/"):
+                if login := master_login.read(home):
+                    yield login.password
             if service := aws.find(config.fleet.directory):
                 yield service.secret_key

@@ -12,7 +12,7 @@ from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.concurrency.waiting import wait_until
 from boreal.errors import BadUsage, ProcessFailed
 from boreal.local import cluster
-from boreal.model.identifiers import identifier_of, is_set_up
+from boreal.model.identifiers import chosen_master_user, identifier_of, is_set_up
 from boreal.names import FIRST
 from boreal.operations import clusters
 from boreal.operations.application_login import login_of, proxies_of
@@ -62,12 +62,15 @@ class ClusterChoice:
                 temporary = cluster_fixture.temporary_with(self.new, largest.readers, display)
                 current = LocalDeployment(stack.enter_context(temporary))
                 stack.enter_context(current.connected())
+                current.hold()
             for number, setup in enumerate(self.setups, 1):
                 known = {each.uid for each in _clusters(current)}
                 log = report_dir / f"{PREFIX}setup{f'-{number}' if number > 1 else ''}.log"
                 with display.waiting("running the set-up command ..."):
                     set_up(setup, current.state_dir, log)
                 made = [each for each in _clusters(current) if each.uid not in known]
+                # A clone that the `boreal` command has made may be a safety copy, or a test's.
+                made = [each for each in made if self.created or chosen_master_user(each)]
                 if not self.existing.cluster and (spec := choose(made, self.created)):
                     home = _await_created(current, spec, display)
                     current = stack.enter_context(

@@ -62,6 +62,7 @@ def rotate_secret(
     variables = aws.environment(cluster.load(config.fleet.directory))
     with closing(AwsClient(variables)) as client, ThreadPoolExecutor(1) as pool:
         user, secret = _managed_secret(client, config)
+        before = client.call("secretsmanager", "describe_secret", SecretId=secret)
         with faults.delaying_rotation():
             began = time.time()
             rotation = pool.submit(client.call, "secretsmanager", "rotate_secret", SecretId=secret)
@@ -72,6 +73,8 @@ def rotate_secret(
                 _end_sessions(config, user)
                 time.sleep(gap_s)
         rotation.result()
+        if not before.get("RotationEnabled"):  # a rotation turns the schedule on
+            client.call("secretsmanager", "cancel_rotate_secret", SecretId=secret)
     _end_sessions(config, user)
 
 

@@ -25,7 +25,7 @@ from boreal.model import rehearsal_mark
 from boreal.model.login import Login
 from boreal.model.rehearsal_mark import RehearsalMark
 from boreal.model.replay_lag import check_reader_lag
-from boreal.names import ENDPOINTS, FIRST
+from boreal.names import ENDPOINTS, EXEC_CLUSTER_VARIABLE, FIRST
 from boreal.operations.application_login import Address, ProxyRoute, own_login
 from boreal.system import environment, libraries, private_ports
 from boreal.system.credential_faults import CredentialFaults
@@ -68,6 +68,7 @@ class PrivateEndpoints:
     reader_url: str = field(repr=False)
     variables: Mapping[str, str] = field(repr=False)
     pid: int
+    cluster_uid: str
 
 
 def _command_line(config: ClusterConfig, rehearsal: Rehearsal, *options: str) -> tuple[str, ...]:
@@ -118,7 +119,11 @@ def start(config: ClusterConfig, rehearsal: Rehearsal) -> PrivateEndpoints:
     url, reader_url = (_url(config, (host, port), own_login(config)) for host in (writer, reader))
     variables |= {"DATABASE_URL": url, "DATABASE_READER_URL": reader_url}
     return PrivateEndpoints(
-        url=url, reader_url=reader_url, variables=variables, pid=int(report["pid"])
+        url=url,
+        reader_url=reader_url,
+        variables=variables,
+        pid=int(report["pid"]),
+        cluster_uid=report["uid"],
     )
 
 
@@ -140,6 +145,7 @@ def application_environment(
         "DATABASE_READER_PORT": str(reader[1]),
         "DATABASE_CA_FILE": "" if config.fleet.insecure else str(config.fleet.authority),
         "BOREAL_DATA_DIR": str(config.fleet.directory),
+        EXEC_CLUSTER_VARIABLE: config.name,
         **_client_variables(config.engine, *writer, login),
     }
     return environment.for_client(variables, config.fleet.authority)
@@ -149,7 +155,7 @@ def mark_of(config: ClusterConfig, endpoints: PrivateEndpoints) -> dict[str, str
     """The variable with which the AWS API tells a program the addresses of its endpoints."""
     host, port = _address(endpoints.url)
     mark = RehearsalMark(
-        cluster=config.name or FIRST, port=port, addresses=host == config.hosts.writer
+        uid=endpoints.cluster_uid, port=port, addresses=host == config.hosts.writer
     )
     return {rehearsal_mark.VARIABLE: str(mark)}
 

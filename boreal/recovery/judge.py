@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from enum import Enum, StrEnum, auto
 from statistics import median
 
+from boreal.names import FORMER_BLUE
 from boreal.recovery import commit_counts, session_state
 from boreal.recovery.evidence import Check, Observation, Sample, commits_of_application, refusals
 
@@ -45,6 +46,7 @@ class Defect(Enum):
     LATE_ERRORS = auto()
     HANGING_SESSIONS = auto()
     LOST_SESSION_STATE = auto()
+    SESSIONS_ON_FORMER_BLUE = auto()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -164,11 +166,18 @@ def _with_warnings(
     passed: Judgement, asked: Sequence[Check], timing: Timing, seen: Observation
 ) -> Judgement:
     lost = session_state.find_lost(seen.samples, timing.first_fault_s)
+    defect = Defect.SESSIONS_ON_FORMER_BLUE if _on_former_blue(seen) else None
     return replace(
         passed,
         warnings=tuple(_warnings(asked, timing, seen, lost)),
-        defect=Defect.LOST_SESSION_STATE if lost else None,
+        defect=Defect.LOST_SESSION_STATE if lost else defect,
     )
+
+
+def _on_former_blue(seen: Observation) -> int:
+    """The number of sessions that are still open on the former blue cluster of a switchover."""
+    symptoms = seen.symptoms
+    return symptoms.stale_sessions if symptoms and FORMER_BLUE in symptoms.opened else 0
 
 
 def _steady_s(checks: Sequence[Check], timing: Timing, seen: Observation) -> float:
@@ -277,7 +286,12 @@ def _warnings(
     if lost:
         names = ", ".join(lost[:_SHOWN]) + ", ..." * (len(lost) > _SHOWN)
         yield f"a session had this before the fault, and none has taken it again: {names}"
-    if seen.symptoms and seen.symptoms.stale_sessions:
+    if on_blue := _on_former_blue(seen):
+        yield (
+            f"sessions that are still open on the former blue cluster: {on_blue}. A write through "
+            "one fails, and a read misses every later change"
+        )
+    elif seen.symptoms and seen.symptoms.stale_sessions:
         yield (
             f"sessions to the writer endpoint that are still open on a reader: "
             f"{seen.symptoms.stale_sessions}. A write through one fails; make sure that the "

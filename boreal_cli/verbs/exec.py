@@ -13,6 +13,7 @@ import click
 
 from boreal.client.durations import Timeout
 from boreal.errors import BadUsage
+from boreal.model.rehearsal_mark import VARIABLE as MARK_VARIABLE
 from boreal.operations import current
 from boreal.operations.new_cluster import NewCluster
 from boreal_cli.common import cluster_option, not_empty, on_command_line
@@ -141,6 +142,8 @@ def exec_(
     variables = with_aws_variables(variables, current.load(config.fleet.directory))
     if not no_redirect:
         variables |= mark_of(config, endpoints)
+    elif variables.get(MARK_VARIABLE, "").startswith("boreal."):  # of an outer `boreal exec`
+        del variables[MARK_VARIABLE]
     if throwaway:
         from boreal_cli.throwaway import run_to_end
 

@@ -7,7 +7,12 @@ from itertools import pairwise
 
 from boreal.recovery import judge as recovery
 from boreal.recovery.evidence import Check, Observation
-from lab.checkers.causes import SESSION_STATE_IS_LOST, SESSIONS_HANG, likely_cause
+from lab.checkers.causes import (
+    SESSION_STATE_IS_LOST,
+    SESSIONS_HANG,
+    SESSIONS_STAY_ON_BLUE,
+    likely_cause,
+)
 from lab.history import Operation, Outcome
 from lab.result import WARNING, Fault, Recovery, Span, Verdict
 from lab.roles import UNAVAILABLE, WRITER
@@ -16,6 +21,7 @@ NAME = "errors-end"
 _AWAY_S = 30.0
 """How long the writer endpoint of `boreal exec` keeps pointing at a former writer that is down."""
 _CAUSES = {
+    recovery.Defect.SESSIONS_ON_FORMER_BLUE: SESSIONS_STAY_ON_BLUE,
     recovery.Defect.HANGING_SESSIONS: SESSIONS_HANG,
     recovery.Defect.LOST_SESSION_STATE: SESSION_STATE_IS_LOST,
 }

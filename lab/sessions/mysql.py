@@ -15,6 +15,7 @@ from pymysql.constants import CLIENT, CR, ER
 from boreal.client.mysql_connection import MysqlConnection
 from boreal.engines import MYSQL
 from boreal.engines.mysql.tool_comment import TOOL_COMMENT
+from boreal.engines.sql_text import Dialect
 from lab.sessions.session import CONNECT_TIMEOUT_S, LockWait, Session, SqlError
 
 _DEFAULT_PORT = 3306
@@ -177,7 +178,7 @@ class MysqlSession(Session):
             if not waits
         ]
         return [
-            LockWait(statement, *holders[0])
+            LockWait(statement, *holders[0]).without_literals(Dialect.MYSQL)
             for waits, waited_s, statement, *_ in rows
             if waits and holders and waited_s <= most_s
         ]

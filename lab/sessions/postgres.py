@@ -12,6 +12,7 @@ from psycopg.abc import PQGen
 
 from boreal.engines import POSTGRES
 from boreal.engines.postgres.wal_positions import FLUSH_LSN, INSERT_LSN, REPLAY_LSN
+from boreal.engines.sql_text import Dialect
 from boreal.system.environment import own_conninfo
 from lab.sessions.session import CONNECT_TIMEOUT_S, LockWait, Session, SqlError
 
@@ -144,7 +145,8 @@ class PostgresSession(Session):
 
     def lock_waits(self, most_s: float) -> list[LockWait]:
         """Return the waits for locks on tables and rows that have lasted up to `most_s`."""
-        return [LockWait(*row) for row in self.run(_LOCK_WAITS, most_s)]
+        rows = self.run(_LOCK_WAITS, most_s)
+        return [LockWait(*row).without_literals(Dialect.POSTGRES) for row in rows]
 
     def indexes(self, schema: str) -> set[str]:
         """Return the names of the indexes in a schema."""

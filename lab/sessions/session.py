@@ -6,6 +6,8 @@ import time
 from abc import ABC, abstractmethod
 from typing import Any, ClassVar, NamedTuple
 
+from boreal.engines.sql_text import Dialect, tokenized
+
 CONNECT_TIMEOUT_S = 30.0
 """The limit for a connection attempt, however long the session's statements may take."""
 ROLLED_BACK = "40"
@@ -38,6 +40,13 @@ class LockWait(NamedTuple):
     holder_statement: str
     """The holder's present or last statement; empty if the engine does not keep it."""
     is_idle: bool
+
+    def without_literals(self, dialect: Dialect) -> LockWait:
+        """The wait with `?` for the statements' literals, which may be other clients' secrets."""
+        return self._replace(
+            statement=tokenized(self.statement, dialect),
+            holder_statement=tokenized(self.holder_statement, dialect),
+        )
 
 
 class Session(ABC):

@@ -139,7 +139,13 @@ async def _announce(endpoints: RehearsalEndpoints, dns_port: int) -> None:
     await endpoints.routed.wait()
     zone = endpoints.zone
     _log.info("endpoints serve")
-    _report(pid=os.getpid(), dns_port=dns_port, writer=zone.writer, reader=zone.reader)
+    _report(
+        pid=os.getpid(),
+        uid=zone.spec.uid,
+        dns_port=dns_port,
+        writer=zone.writer,
+        reader=zone.reader,
+    )
 
 
 def _report(**fields: object) -> None:

@@ -291,6 +291,7 @@ def test_a_cluster_without_a_minimum_pauses(cluster, rds, app, ask):
 
 
 @pytest.mark.long  # in CI: test_aws.py in backups and in mysql
+@pytest.mark.expects("restart")  # of the copies, whose class allows fewer connections
 def test_earlier_states_come_back_with_working_passwords(rds, secrets, app, dsn, ask):
     available(rds, "prod-app")
     ask("create table kept as select 1 as n")

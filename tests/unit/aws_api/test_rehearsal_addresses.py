@@ -61,7 +61,7 @@ def test_any_other_secret_keeps_its_text(text):
 
 
 def test_the_mark_survives_a_user_agent():
-    mark = RehearsalMark(cluster="a" * 31, port=65535, addresses=False)
+    mark = RehearsalMark(uid="a" * 32, port=65535, addresses=False)
     assert len(str(mark)) <= 50
     assert mark_in(f"Boto3/1.40 app/{mark} Botocore/1.40") == mark
     assert mark_in("Boto3/1.40 app/shop") is None
