@@ -107,7 +107,12 @@ def exec_(
       boreal exec --reader-lag 100ms -- pytest
     """
     from boreal.operations.application_login import login_of, proxy_route
-    from boreal.operations.rehearsal import Rehearsal, application_environment, mark_of, start
+    from boreal.operations.rehearsal import (
+        Rehearsal,
+        application_environment,
+        mark_of,
+        private_endpoints,
+    )
 
     if (program := shutil.which(command[0])) is None:
         raise BadUsage(f"{command[0][:200]!r} is not a program on PATH, or is not executable")
@@ -135,7 +140,8 @@ def exec_(
         handover=not no_handover,
         metrics_port=metrics_port or 0,
     )
-    endpoints = start(config, rehearsal)
+    # The context ends only after a throwaway run; otherwise the endpoints end with the program.
+    endpoints = context.with_resource(private_endpoints(config, rehearsal))
     login = login_of(config, lambda text: click.echo(f"note: {text}", err=True))
     route = proxy_route(config, proxy, login) if proxy else None
     variables = application_environment(config, endpoints, login, route)

@@ -80,5 +80,5 @@ def test_a_signal_ends_the_program_and_the_cluster(number):
             boreal.kill()
     if number == signal.SIGINT:
         assert code == 7
-        assert not Path(fleet).exists()
+        assert _is_gone(fleet)
     until(lambda: _is_gone(fleet) and not is_running(int(pid)), "the clean-up")
