@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
-_CRASH = re.compile(r" PANIC: |was terminated by signal (6|7|11)\b")
+_CRASH = re.compile(r"[ :]PANIC: |was terminated by signal (6|7|11)\b")
 """The pattern of a crash in the log: a PANIC, or SIGABRT, SIGBUS or SIGSEGV, which no fault
 sends.
 """

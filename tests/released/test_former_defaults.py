@@ -25,9 +25,10 @@ from tests.support.incidents import expect
 SETTINGS = """select name, setting from pg_settings where name !~ '^(ssl|unix_socket|primary_conn)'
     and name not in ('port', 'cluster_name', 'shared_preload_libraries', 'recovery_end_command')
     and name !~ '(file|directory)$|^boreal\\.(?!like_aurora)'"""
-FOLLOW_THE_MACHINE = {
+NOT_KEPT = {
     *("max_connections", "rds.extensions"),
     *("shared_memory_size", "shared_memory_size_in_huge_pages"),
+    *("log_line_prefix", "log_filename", "log_rotation_age", "log_rotation_size"),
 }
 """The settings that a lenient cluster now has as one that was like Aurora has them."""
 VARIABLES = "select " + ", ".join(f"@@{each.name}" for each in mysql_defaults.DEFAULTS)
@@ -45,7 +46,7 @@ def others(main):
 def answers(postgres):
     settings = dict(postgres.query(SETTINGS))
     databases = postgres.query("select datname, datcollate from pg_database order by 1")
-    return {name: settings[name] for name in settings.keys() - FOLLOW_THE_MACHINE}, databases
+    return {name: settings[name] for name in settings.keys() - NOT_KEPT}, databases
 
 
 def assert_same(postgres, before):

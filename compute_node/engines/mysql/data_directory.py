@@ -77,7 +77,7 @@ def lay_out(
         account.own(path / name)
 
     for file in state.files.values():
-        if file.name not in log_tables.EMPTY_FILES:  # volumes up to release 1.2 have them, empty
+        if not log_tables.is_log_file(file.name):
             create(file.name, b"", file.size_bytes)
     for name, content in log_tables.EMPTY_FILES.items():
         if (path / name).parent.is_dir():

@@ -96,6 +96,7 @@ def volume():
         *((name, True, False) for name in ("mysql/slow_log_213.sdi", "d/slow_log.CSV")),
         *((name, False, False) for name in log_tables.EMPTY_FILES),
         *((name, False, False) for name in ("ibtmp1", "auto.cnf", "relay.000001", "d/t.cfg")),
+        *((name, False, False) for name in ("mysql/#sql-1_2.CSV", "mysql/#sql2-1-2.CSM")),
         *((name, False, False) for name in ("#innodb_redo/#ib_redo0", "#innodb_temp/temp_1.ibt")),
     ],
 )

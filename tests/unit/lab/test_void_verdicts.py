@@ -194,11 +194,13 @@ def test_a_lost_disk_does_not_erase_a_crash(tmp_path, monkeypatch):
     deployment.processes = SimpleNamespace(pause=str, kill=str)
     log = tmp_path / "db-1" / "logs" / "postgresql.log"
     log.parent.mkdir(parents=True)
-    log.write_text("1 PANIC: bad\n")
+    log.write_text("UTC::@:[1]:PANIC:  bad\n")
     deployment.inject(SimpleNamespace(action=SimpleNamespace(kind=FaultKind.LOST_DISK)), ["db-1"])
     log.parent.mkdir(parents=True)
     log.touch()
-    assert verdicts.crashes_verdict({}, deployment.crashes()).evidence == ("db-1: 1 PANIC: bad",)
+    assert verdicts.crashes_verdict({}, deployment.crashes()).evidence == (
+        "db-1: UTC::@:[1]:PANIC:  bad",
+    )
 
 
 def test_no_page_was_compared():

@@ -145,8 +145,7 @@ def prepare(
     `state.end`, and InnoDB's redo at `state.redo_sn`. Without `wal_socket`, writes stay local.
     The `Lease` of `page_socket` must exist. The shim creates `handover_socket`.
     """
-    # Volumes up to release 1.2 have unused copies of the log tables' files, which are local now.
-    files = [x for _, x in sorted(state.files.items()) if x.name not in log_tables.EMPTY_FILES]
+    files = [x for _, x in sorted(state.files.items()) if not log_tables.is_log_file(x.name)]
     start = [
         _START_HEADER.pack(
             _START_FORMAT,

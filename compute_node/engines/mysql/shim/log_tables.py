@@ -28,6 +28,14 @@ EMPTY_FILES: Final[Mapping[str, bytes]] = {
 """The content of the empty tables' files, by their names in the data directory."""
 
 
+def is_log_file(name: str) -> bool:
+    """Whether a file belongs to a log table, or to the copy that an upgrade of MySQL renames it to.
+
+    Volumes up to release 1.2 have such files, which are not used.
+    """
+    return name.startswith("mysql/") and ".CS" in name
+
+
 def empty_oversized(data_directory: Path, account: Account) -> Iterator[str]:
     """Delete the rows of each table that has reached `MAX_BYTES`, and yield the table's name.
 

@@ -87,7 +87,7 @@ class MysqlVerification(Verification):
         self, name: NodeName, piece: Piece, stored: Sequence[bytes | None]
     ) -> list[PageFault]:
         file = self._files.get(piece.target.fork)
-        if file is None or file.name in log_tables.EMPTY_FILES:  # older volumes have unused copies
+        if file is None or log_tables.is_log_file(file.name):
             return []
         unflushed = self._unflushed
         local = await asyncio.to_thread(self._read, file, piece.first, piece.blocks)
