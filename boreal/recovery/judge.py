@@ -261,7 +261,7 @@ def _why_counts_cannot_tell(checks: Sequence[Check], seen: Observation, since_s:
     if backlog := commit_counts.unwritten_backlog(checks, seen.samples):
         return (
             f"{backlog.checks} checks succeeded while the cluster committed nothing, and about "
-            f"{backlog.unwritten} of them got no commit later: they are lost, or were batched"
+            f"{backlog.unwritten} of them got no commit: they are lost, batched or still queued"
         )
     return ""
 

@@ -50,13 +50,14 @@ def _store(insert):
 
 
 def _drain(queue):
+    """Keep one session, so that the queue shrinks on a busy machine too."""
+    insert = queue.get()
     while True:
-        insert = queue.get()
-        while True:
-            with suppress(SqlError):
-                _store(insert)
-                break
-            time.sleep(0.2)
+        with suppress(SqlError), closing(_connect()) as session:
+            while True:
+                _run(session, insert)
+                insert = queue.get()
+        time.sleep(0.2)
 
 
 def _lead(kind, is_leader):
