@@ -102,8 +102,8 @@ boreal_file_kind(const char *name)
 		return FILE_LOCAL;
 	if (has_tablespace_suffix(name))
 		return FILE_TABLESPACE;
-	/* Each instance has its own log tables (log_tables.py). */
-	if (starts_with(name, "mysql/general_log.CS") || starts_with(name, "mysql/slow_log.CS"))
+	/* Each instance has its own log tables, and their copies in an upgrade (log_tables.py). */
+	if (starts_with(name, "mysql/") && strstr(name, ".CS"))
 		return FILE_LOCAL;
 	/* In a schema: SDI files. FLUSH TABLES FOR EXPORT writes a .cfg until UNLOCK TABLES. */
 	if (strchr(name, '/'))
