@@ -350,7 +350,7 @@ def test_the_master_user_of_an_express_cluster_logs_in_by_token_until_it_gets_a_
         MasterUserAuthenticationType="password",
         MasterUserPassword="correct-horse",
     )
-    assert user_of("correct-horse") == "scram-sha-256:postgres"
+    assert user_of("correct-horse") == "md5:postgres"
     rds.modify_db_cluster(**named, MasterUserAuthenticationType="iam-db-auth")
     assert user_of(token) == "pam:postgres"
     with pytest.raises(psycopg.OperationalError, match="PAM authentication failed"):

@@ -17,7 +17,7 @@ from compute_node.cluster_view import ClusterView
 from compute_node.iam_auth import checker
 from compute_node.login_service import LoginService
 
-CONFIG = SimpleNamespace(cluster="", known_as=("db:1",), access_keys=None)
+CONFIG = SimpleNamespace(cluster="", known_as=("db:1",), access_keys=None, credential_faults=None)
 TOKEN = "db:1/?X-Amz-Credential=AKIAABCDEFGHIJKLMNOP%2F20260101"
 
 
