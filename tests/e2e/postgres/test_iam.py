@@ -167,7 +167,7 @@ def test_connections_for_replication_need_one_too(cluster: LocalCluster) -> None
 @pytest.mark.parametrize("sslmode", ["require", "disable"])
 def test_others_log_in_with_their_passwords(cluster: LocalCluster, sslmode: str) -> None:
     entered = who(cluster, "ordinary", PASSWORD, sslmode=sslmode)
-    assert entered == ("ordinary", "ordinary", "scram-sha-256:ordinary")
+    assert entered == ("ordinary", "ordinary", "md5:ordinary")
     for role, wrong in (("ordinary", token(cluster, "ordinary")), ("nobody", PASSWORD)):
         with pytest.raises(psycopg.OperationalError, match="password authentication failed"):
             who(cluster, role, wrong, sslmode=sslmode)
@@ -177,7 +177,7 @@ def test_so_does_who_made_the_members(cluster: LocalCluster) -> None:
     """He administers them, which PostgreSQL calls a membership."""
     with cluster.connect() as session:
         asked = "select pg_has_role('rds_iam', 'member'), system_user"
-        assert session.execute(asked).fetchone() == (True, "scram-sha-256:boreal")
+        assert session.execute(asked).fetchone() == (True, "md5:boreal")
         owner = "select pg_has_role('pg_database_owner', 'member')"
         assert session.execute(owner).fetchone() == (True,)
     with pytest.raises(psycopg.OperationalError, match="password authentication failed"):
