@@ -62,6 +62,7 @@ KINDS = {
     "vector_ivfflat": Kind(_POINT, "ivfflat (v vector_l2_ops) with (lists = 4)", _NEAREST),
 }
 _NEEDED = {"pg_stat_statements", "pg_trgm", "pgcrypto", "postgres_fdw", "vector"}
+_NEED_PRELOADING = {"pg_cron", "pgaudit"}  # see test_packaged_extensions.py
 _BY_INDEX = "-c enable_seqscan=off -c hnsw.ef_search=1000 -c ivfflat.probes=4"
 _BY_SCAN = "-c enable_indexscan=off -c enable_bitmapscan=off -c enable_indexonlyscan=off"
 _COUNTED = "select calls from pg_stat_statements where query = 'select count(*) from cube_gist'"
@@ -76,7 +77,7 @@ def refused(connection: psycopg.Connection[tuple[object, ...]], *statements: str
 def create_all(connection: psycopg.Connection[tuple[object, ...]]) -> tuple[set[str], set[str]]:
     """Create every extension that may be; return their names, and those that may not."""
     available = connection.execute("select name from pg_available_extensions").fetchall()
-    names = {str(name) for (name,) in available}
+    names = {str(name) for (name,) in available} - _NEED_PRELOADING
     closed = {name for name in names if name in POLICIES and not POLICIES[name].trusted}
     for name in sorted(names - closed):
         connection.execute(f'create extension if not exists "{name}" cascade'.encode())

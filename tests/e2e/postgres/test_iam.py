@@ -177,7 +177,7 @@ def test_so_does_who_made_the_members(cluster: LocalCluster) -> None:
     """He administers them, which PostgreSQL calls a membership."""
     with cluster.connect() as session:
         asked = "select pg_has_role('rds_iam', 'member'), system_user"
-        assert session.execute(asked).fetchone() == (True, "md5:boreal")
+        assert session.execute(asked).fetchone() == (True, "scram-sha-256:boreal")
         owner = "select pg_has_role('pg_database_owner', 'member')"
         assert session.execute(owner).fetchone() == (True,)
     with pytest.raises(psycopg.OperationalError, match="password authentication failed"):
