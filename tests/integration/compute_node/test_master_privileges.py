@@ -202,7 +202,8 @@ AURORA_LIKE = """
     select lo_create(0);
 """
 EXTENSIONS = """
-    select distinct name from pg_available_extension_versions where trusted and name <> 'plpgsql'
+    select distinct name from pg_available_extension_versions
+    where trusted and name not in ('plpgsql', 'pg_cron', 'pgaudit')  -- those two need preloading
 """
 KEPT = """
     select (select array_agg((evtname, evtowner::regrole, evtenabled)::text order by evtname)

@@ -25,6 +25,7 @@ from boreal.system.accounts import Account
 from tests.support.file_damage import DAMAGES
 from tests.support.services import needs_root
 
+PACKAGED = ("hypopg", "pg_cron", "pg_hint_plan", "pg_partman", "pg_repack", "pgaudit")
 AWS = ("aurora_stat_utils", "aws_commons", "aws_lambda", "aws_s3", "rds_tools")
 
 
@@ -69,7 +70,10 @@ def test_it_is_run_through_links_where_the_account_can_follow_them(open_director
     (home / "bin" / "postgres").chmod(0o755)
     found = find_binaries(open_directory / "ours", str(home))
     assert (found.account, found.origin) == (Account.unprivileged(), str(home))
-    assert (found.version, found.extensions) == ("16.99", (*AWS, "vector"))
+    assert (found.version, found.extensions) == (
+        "16.99",
+        tuple(sorted((*AWS, *PACKAGED, "vector"))),
+    )
     assert found.home.is_relative_to(open_directory / "ours")
     assert (found.home / "lib" / "libpq.so.5").readlink() == home / "lib" / "libpq.so.5"
     # postgres finds its files relative to its real path, so it must be a copy.
@@ -121,7 +125,7 @@ def test_it_is_made_once_and_again_when_the_installation_changes(open_directory:
     (home / "share" / "postgresql" / "extension" / "postgis.control").touch()
     second = find_binaries(open_directory / "ours", str(home))
     assert second.home != first.home
-    assert second.extensions == tuple(sorted((*AWS, "postgis", "vector")))
+    assert second.extensions == tuple(sorted((*AWS, *PACKAGED, "postgis", "vector")))
 
 
 # With the first mode the installation's files are linked, and with the second they are copied.
