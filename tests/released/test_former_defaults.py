@@ -26,11 +26,11 @@ SETTINGS = """select name, setting from pg_settings where name !~ '^(ssl|unix_so
     and name not in ('port', 'cluster_name', 'shared_preload_libraries', 'recovery_end_command')
     and name !~ '(file|directory)$|^boreal\\.(?!like_aurora)'"""
 NOT_KEPT = {
-    *("max_connections", "rds.extensions"),
+    *("max_connections", "rds.extensions", "rds.accepted_password_auth_method"),
     *("shared_memory_size", "shared_memory_size_in_huge_pages"),
     *("log_line_prefix", "log_filename", "log_rotation_age", "log_rotation_size"),
 }
-"""The settings that a lenient cluster now has as one that was like Aurora has them."""
+"""The settings that every cluster now has as a new one does. The changelog lists them."""
 VARIABLES = "select " + ", ".join(f"@@{each.name}" for each in mysql_defaults.DEFAULTS)
 CHANGES = "select data from pg_logical_slot_peek_changes('kept', null, null) where data ~ '^table'"
 REFUSED = "begin; create role streamer replication; rollback"
