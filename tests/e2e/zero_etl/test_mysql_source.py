@@ -280,10 +280,15 @@ async def test_a_session_cannot_change_what_the_binlog_has(cluster):
         "binlog_row_image = minimal",
         "binlog_row_value_options = partial_json",
         "binlog_transaction_compression = on",
-        "binlog_format = statement",
     ):
         with pytest.raises(pymysql.OperationalError, match="Access denied"):
             cluster.run(f"set {setting}")
+
+
+async def test_rows_arrive_from_a_session_that_asks_for_statements(two):
+    await two.check()
+    two.run("set binlog_format = statement", "delete from b")
+    await two.check()
 
 
 async def test_copies_beside_writers_converge(two):
