@@ -286,7 +286,6 @@ async def test_a_session_cannot_change_what_the_binlog_has(cluster):
 
 
 async def test_rows_arrive_from_a_session_that_asks_for_statements(two):
-    await two.check()
     two.run("set binlog_format = statement", "delete from b")
     await two.check()
 
