@@ -26,7 +26,7 @@ from lab.lock_waits import LockWaits
 from lab.process_group import ProcessGroup, describe_exit, tail
 from lab.redaction import Redactor
 from lab.result import Cause, Fault, Verdict, VerdictStatus
-from lab.sessions import SqlError, connect
+from lab.sessions import Session, SqlError, connect, retrying
 
 COMMAND_SUCCEEDS: Final = "command-succeeds"
 _SAMPLE_S: Final = 0.2
@@ -85,6 +85,8 @@ class Changes:
         with tempfile.TemporaryFile() as output:
             with ProcessGroup(command, output) as group:
                 failure = self._await_exit(group.process, began_s)
+            if self.cause:
+                self._cancel_waits(began_s)
             printed = tail(output, Redactor(state_dir=data_dir), _SHOWN_BYTES).strip()
         self._log(f"  ended: {failure or 'the command has succeeded'}")
         if failure and not self._failure:
@@ -116,6 +118,17 @@ class Changes:
             self._locks.record(self._clock(), waits)
             time.sleep(_SAMPLE_S)
         return f"the command ended with {describe_exit(code)}" if code else ""
+
+    def _cancel_waits(self, since_s: float) -> None:
+        """Cancel the statements that wait for a lock. A server does not notice that their client
+        was ended, so they would go on blocking others, and run later.
+        """
+
+        def cancel(session: Session) -> None:
+            for wait in session.lock_waits(self._clock() - since_s + 1):
+                session.cancel_other(wait.waiter)
+
+        retrying(self._deployment.dsn(), cancel)
 
     def verdicts(self, operations: Sequence[Operation]) -> dict[str, Verdict]:
         """Judge `command-succeeds`, with the stall and the locks' holders; empty if none ran."""

@@ -34,7 +34,7 @@ _TABLES = r"""
 _BUSY_SESSIONS = f"""{TOOL_COMMENT}
     select state like 'Waiting for %lock' or trx_state <=> 'LOCK WAIT', time, coalesce(info, ''),
         concat('probably session ', id, ' of ', user), concat(id, coalesce(trx_started, '')),
-        command = 'Sleep'
+        command = 'Sleep', id
     from information_schema.processlist
         left join information_schema.innodb_trx on trx_mysql_thread_id = id
     where id <> connection_id() and (trx_started is not null or command in ('Query', 'Execute'))
@@ -174,14 +174,18 @@ class MysqlSession(Session):
         rows = self.run(_BUSY_SESSIONS)
         holders = [
             (holder, transaction, statement, bool(is_idle))
-            for waits, _, statement, holder, transaction, is_idle in rows
+            for waits, _, statement, holder, transaction, is_idle, _ in rows
             if not waits
         ]
         return [
-            LockWait(statement, *holders[0]).without_literals(Dialect.MYSQL)
-            for waits, waited_s, statement, *_ in rows
+            LockWait(number, statement, *holders[0]).without_literals(Dialect.MYSQL)
+            for waits, waited_s, statement, *_, number in rows
             if waits and holders and waited_s <= most_s
         ]
+
+    def cancel_other(self, number: int) -> None:
+        """Cancel the statement of the connection with this id."""
+        self.run("call mysql.rds_kill_query(%s)", number)
 
     def indexes(self, schema: str) -> set[str]:
         """Return the names of the indexes in a schema."""

@@ -28,7 +28,7 @@ _RELATIONS = r"""
 _TOPOLOGY_QUERIES = """select pid from pg_stat_activity
     where query ~ 'pg_catalog[.]aurora_replica_status' and pid <> pg_backend_pid()"""
 _LOCK_WAITS = """
-    select w.query, concat('session ', h.pid, ' of ', h.usename, nullif(
+    select w.pid, w.query, concat('session ', h.pid, ' of ', h.usename, nullif(
             ' (' || h.application_name || ')', ' ()')),
         concat(h.pid, h.xact_start), h.query, h.state <> 'active'
     from pg_stat_activity w join pg_stat_activity h on h.pid = any (pg_blocking_pids(w.pid))
@@ -147,6 +147,10 @@ class PostgresSession(Session):
         """Return the waits for locks on tables and rows that have lasted up to `most_s`."""
         rows = self.run(_LOCK_WAITS, most_s)
         return [LockWait(*row).without_literals(Dialect.POSTGRES) for row in rows]
+
+    def cancel_other(self, number: int) -> None:
+        """Cancel the statement of the backend with this pid."""
+        self.run("select pg_cancel_backend(%s)", number)
 
     def indexes(self, schema: str) -> set[str]:
         """Return the names of the indexes in a schema."""

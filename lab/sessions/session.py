@@ -32,6 +32,8 @@ class SqlError(Exception):
 class LockWait(NamedTuple):
     """A statement that waits for a lock, and the session that holds the lock without waiting."""
 
+    waiter: int
+    """The number of the session that waits."""
     statement: str
     holder: str
     """A description of the session that holds the lock."""
@@ -135,6 +137,10 @@ class Session(ABC):
     @abstractmethod
     def lock_waits(self, most_s: float) -> list[LockWait]:
         """The waits for locks on tables and rows that have lasted up to `most_s`, longest first."""
+
+    @abstractmethod
+    def cancel_other(self, number: int) -> None:
+        """Cancel the statement of the session with this number."""
 
     @abstractmethod
     def indexes(self, schema: str) -> set[str]:

@@ -58,7 +58,9 @@ def test_the_stall_is_the_longest_gap_of_one_check_that_overlaps_the_command():
 
 
 def _wait(transaction):
-    return LockWait("alter table t\n  add x int", "session 7 of app", transaction, "table t", True)
+    return LockWait(
+        8, "alter table t\n  add x int", "session 7 of app", transaction, "table t", True
+    )
 
 
 def test_a_lock_is_reported_with_its_holder_and_only_while_one_transaction_has_it():
