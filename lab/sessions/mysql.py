@@ -39,7 +39,11 @@ _BUSY_SESSIONS = f"""{TOOL_COMMENT}
         left join information_schema.innodb_trx on trx_mysql_thread_id = id
     where id <> connection_id() and (trx_started is not null or command in ('Query', 'Execute'))
         and not state <=> 'User lock'
-    order by coalesce(trx_started, now() - interval time second)"""  # noqa: S608 - a constant
+    order by coalesce(trx_started, now() - interval time second),
+        info rlike '^ *(select|insert|update|delete|replace)'"""  # noqa: S608 - a constant
+"""The sessions that may hold or wait for a lock, oldest first. Within one second DDL comes first,
+since the others queue behind it.
+"""
 
 
 @cache
