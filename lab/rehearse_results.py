@@ -118,7 +118,8 @@ def conclusion(outcomes: Sequence[Outcome]) -> str:
     tested = [each for each in outcomes if not each.skipped]
     passed = sum(each.holds is VerdictStatus.PASSED for each in tested)
     sentences = [f"The application recovered in {passed} of {len(tested)} scenarios."]
-    sentences += (f"Nothing was tested in {each.scenario}." for each in outcomes if each.skipped)
+    if skipped := [each.scenario for each in outcomes if each.skipped]:
+        sentences.append(f"Nothing was tested in {', '.join(skipped)}.")
     if reports := {str(Path(each.report).parent) for each in outcomes if each.report}:
         sentences.append(f"The reports are in {', '.join(reports)}.")
     return " ".join(sentences)
