@@ -35,7 +35,7 @@ class Orders:
         self._dsn, self._session = self._new_dsn(), None
 
     def store(self, number):
-        """Raises SqlError."""
+        """Insert an order with this number. Raises SqlError."""
         try:
             self._session = self._session or self._connect()
             self._session.deadline_s = time.monotonic() + _TIMEOUT_S

@@ -220,7 +220,7 @@ def test_rdsadmin_has_all_privileges_and_no_user_gets_them(server, master):
 
 
 def test_an_older_volume_gets_rdsadmin_without_privileges(server, master):
-    """Its objects may already have that definer."""
+    """A view or routine in an older volume may name rdsadmin as definer, and must gain nothing."""
     with server.admin() as admin:
         run(admin, "rename user rdsadmin@localhost to saved@localhost")
         _add_missing(server)
