@@ -12,14 +12,19 @@ from tests.support.waiting import TIMEOUT_S
 
 _FIRST = "db-1"
 _LEFT = """
-    select format('drop %s if exists %s cascade',
+    select distinct coalesce(
+        'drop extension if exists ' || quote_ident(extname) || ' cascade',
+        format('drop %s if exists %s cascade',
             case relkind when 'v' then 'view' when 'm' then 'materialized view'
-                when 'S' then 'sequence' else 'table' end, oid::regclass)
+                when 'S' then 'sequence' else 'table' end, pg_class.oid::regclass))
     from pg_class
+        left join pg_depend on (classid, objid, deptype) = ('pg_class'::regclass, pg_class.oid, 'e')
+        left join pg_extension on pg_extension.oid = refobjid
     where relnamespace = 'public'::regnamespace and relkind in ('r', 'p', 'v', 'm', 'S')
         and pg_has_role(relowner, 'usage')
+    order by 1
 """
-"""What drops the relations that the module before has left."""
+"""What drops the relations that the module before has left, or the extensions that own them."""
 
 
 class SharedCluster:
