@@ -2,7 +2,7 @@
 
 `run` takes the `systems` through the phases of a `plan`. In each, `measurement` runs an engine's
 `workloads` with the `clients`, timed by a `clock` that stops while the system is frozen. `figures`
-summarizes the samples, and `report` judges and plots them. docs/performance.md has the method.
+summarizes the samples, and `report` judges and plots them. bench/README.md has the method.
 
 After a freeze Boreal renews its lease and reconnects its readers. On both systems the load
 continues once four commits have reached every reader that was at most 250 ms behind.
