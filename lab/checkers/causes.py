@@ -65,14 +65,14 @@ GIVES_UP_ON_A_RESUME = Cause(
         "the Data API: repeat the call after DatabaseResumingException",
         "or keep the cluster running, with a minimum capacity of 0.5",
     ),
-    manual="docs/auto-pause.md#resuming",
+    manual="docs/scaling.md#resuming",
 )
 POOL_PREVENTS_THE_PAUSE = Cause(
     title="the pool prevents the pause",
     remedy="Any session keeps Aurora running, even an idle one, so the minimum capacity of 0 saves "
     "nothing. Have the pool close all its idle connections, and do not poll the database.",
     settings=("for the rehearsal, give the pool an idle timeout of at most 10 s",),
-    manual="docs/auto-pause.md#resuming",
+    manual="docs/scaling.md#resuming",
 )
 WRAPPER_MISSES_THE_WRITER = Cause(
     title="AWS's Python wrapper misses the new writer",
