@@ -15,7 +15,8 @@ import click
 from rich.console import Console
 from rich.progress import BarColumn, Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
 
-from bench import accounting, bulk_report, machine, report
+from bench import machine, report
+from bench.everyday.run import EverydayPlan, run_everyday
 from bench.factory import make_system
 from bench.goals import table
 from bench.goals.plan import GoalsPlan, Part
@@ -28,8 +29,8 @@ from bench.harness import (
     interrupts_ignored,
     results_option,
 )
-from bench.plan import BASELINE, BULK_SYSTEMS, BulkTask, Plan, Script, SystemName
-from bench.runner import BulkFailure, BulkOutcome, Failure, Outcome, Runner
+from bench.plan import BASELINE, Plan, Script, SystemName
+from bench.runner import Failure, Outcome, Runner
 from bench.sustained.plan import SCALE, SCALE_BYTES, Phase, SustainedPlan, parse_phase, plan_steps
 from bench.sustained.run import run_sustained
 from bench.systems import System
@@ -43,7 +44,6 @@ from boreal.quorum import SIX_WAY
 _MAX_CLIENTS = 80
 """The most clients allowed: PostgreSQL's default is 100 connections, and the agent needs some."""
 _MAX_READERS = 15
-_ROWS, _ROWS_PER_CORE = 1_000_000, 250_000
 
 
 class _Table(StrEnum):
@@ -53,7 +53,7 @@ class _Table(StrEnum):
     READERS = "readers"
     LAG = "lag"
     PGBENCH = "pgbench"
-    BULK = "bulk"
+    EVERYDAY = "everyday"
     GOALS = "goals"
     COMMITS = "commits"
     """The commit throughput: the table `pgbench`, reduced to `pgbench -N` on _COMMIT_SYSTEMS."""
@@ -123,20 +123,23 @@ class _Options:
     readers: tuple[int, ...] | None
     systems: tuple[SystemName, ...] | None
     scripts: tuple[Script, ...] | None
-    rows: int | None
+    jobs: tuple[str, ...] | None
+    size: float | None
+    throwaway: bool
     goals_scale: int | None
 
     @property
     def wanted(self) -> set[_Table | Part]:
         """The tables and parts to measure.
 
-        By default that is the sustained benchmark, or all the others if an option is given that it
-        lacks.
+        By default that is the sustained benchmark, or those that take an option that is given and
+        that it lacks.
         """
         systems = {*(self.systems or (SystemName.BOREAL,))} - {BASELINE}
-        others = self.scripts or self.rows or systems != {SystemName.BOREAL}
-        default = (_Table.PGBENCH, _Table.BULK, _Table.GOALS) if others else (_Table.SUSTAINED,)
-        only = self.only or default
+        others = self.scripts or systems != {SystemName.BOREAL}
+        default = (_Table.PGBENCH, _Table.GOALS) if others else (_Table.SUSTAINED,)
+        is_everyday = self.jobs or self.size or self.throwaway
+        only = self.only or ((_Table.EVERYDAY,) if is_everyday else default)
         return {*only, *(_GOALS if _Table.GOALS in only else ())}
 
     def has(self, *names: SystemName) -> bool:
@@ -165,6 +168,16 @@ class _Options:
             major=chosen_major(self.engine, self.engine_version),
         )
 
+    def everyday_plan(self) -> EverydayPlan:
+        return EverydayPlan(
+            engine=self.engine,
+            engine_version=self.engine_version,
+            is_throwaway=self.throwaway,
+            jobs=self.jobs or (),
+            size=self.size or 1.0,
+            rounds=self.rounds or _ROUNDS,
+        )
+
     def goals_plan(self) -> GoalsPlan:
         return GoalsPlan(
             parts=tuple(
@@ -179,11 +192,9 @@ class _Options:
 
     def side_by_side_plan(self) -> Plan:
         scripts, systems = self.scripts or _SCRIPTS, self.systems or tuple(SystemName)
-        has_bulk = _Table.BULK in self.wanted
         if _Table.PGBENCH not in self.wanted:
             scripts = (Script.SIMPLE_UPDATE,) if _Table.COMMITS in self.wanted else ()
-            needed = (*(_COMMIT_SYSTEMS if scripts else ()), *(BULK_SYSTEMS if has_bulk else ()))
-            systems = tuple(name for name in systems if name in needed)
+            systems = tuple(name for name in systems if scripts and name in _COMMIT_SYSTEMS)
         return Plan(
             scripts=scripts,
             clients=self.clients or _CLIENTS,
@@ -191,19 +202,20 @@ class _Options:
             scale=self.scale or _SCALE,
             seconds=self.seconds or _SECONDS,
             rounds=self.rounds or _ROUNDS,
-            chores=tuple(BulkTask) if has_bulk else (),
-            rows=self.rows or min(_ROWS, _ROWS_PER_CORE * accounting.cores()),
         )
 
 
 @click.command(context_settings={"show_default": True})
 @engine_option
-@click.option("--engine-version", metavar="MAJOR", help="PostgreSQL's, for `sustained`.")
+@click.option(
+    "--engine-version", metavar="MAJOR", help="PostgreSQL's, for `sustained` and `everyday`."
+)
 @click.option(
     "--only",
     type=_Choices(_selection),
-    help="`sustained`, the default; `pgbench` for short loads of several scripts; `bulk` for COPY, "
-    f"CREATE INDEX, VACUUM and the like; `goals`, or of its parts {', '.join(_GOALS)}.",
+    help="`sustained`, the default; `everyday` for the work of tests and migrations, beside one "
+    "stock server; `pgbench` for short loads of several scripts; "
+    f"`goals`, or of its parts {', '.join(_GOALS)}.",
 )
 @click.option(
     "--phases",
@@ -229,10 +241,12 @@ class _Options:
     "--scripts", type=_Choices(Script), help=f"The scripts for `pgbench`, from {', '.join(Script)}."
 )
 @click.option(
-    "--rows",
-    type=click.IntRange(1000, 100_000_000),
-    help="For `bulk`.  [default: by the machine's cores, up to a million]",
+    "--jobs", type=_Choices(str), help="For `everyday`: jobs, or the groups `common` and `other`."
 )
+@click.option(
+    "--size", type=click.FloatRange(0.001, 100), help="For `everyday`: a factor for each job (1)."
+)
+@click.option("--throwaway", is_flag=True, help="For `everyday`: a fleet of `boreal.testing`.")
 @click.option("--goals-scale", type=click.IntRange(1, 1000), help="The scale for `goals` (70).")
 @dir_option
 @results_option
@@ -247,16 +261,18 @@ def main(*, directory: Path, results: Path, **given: Any) -> None:
         sustained = options.sustained_plan()
         plan, goals = options.side_by_side_plan(), options.goals_plan()
         has_others = plan.systems or goals.parts
-        if not sustained and not has_others:
+        has_everyday = _Table.EVERYDAY in options.wanted
+        if not (sustained or has_others or has_everyday):
             raise click.UsageError(
-                f"--systems has none that --only measures: bulk work is done on "
-                f"{', '.join(BULK_SYSTEMS)} only, and the goals need {SystemName.BOREAL}"
+                f"--systems has none that --only measures: the goals need {SystemName.BOREAL}"
             )
         too_many = max(options.readers or (0,)) > SIX_WAY.copies
         if options.engine != POSTGRES and (has_others or too_many):
-            raise click.UsageError("MySQL has only the sustained benchmark, with up to six readers")
+            raise click.UsageError(
+                "MySQL has only `everyday`, and `sustained` with up to six readers"
+            )
         if options.engine_version and has_others:
-            raise click.UsageError("only the sustained benchmark takes --engine-version")
+            raise click.UsageError("only `sustained` and `everyday` take --engine-version")
         require_disk(directory)
         bench = _Bench(plan, goals, directory, results)
         try:
@@ -264,13 +280,15 @@ def main(*, directory: Path, results: Path, **given: Any) -> None:
                 bench.run()
         finally:
             bench.print()
+        if has_everyday:
+            run_everyday(options.everyday_plan(), directory, results)
         if sustained:
             run_sustained(sustained, directory, results)
     sys.exit(1 if bench.failed else 0)
 
 
 class _Bench:
-    """A run of the pgbench, bulk and goals benchmarks, with what it has measured so far."""
+    """A run of the pgbench and goals benchmarks, with what it has measured so far."""
 
     def __init__(self, plan: Plan, goals: GoalsPlan, directory: Path, results: Path) -> None:
         self._plan, self._goals, self._directory = plan, goals, directory
@@ -285,15 +303,13 @@ class _Bench:
             "systems": {},
         }
         self._loads: list[Outcome] = []
-        self._chores: list[BulkOutcome] = []
         self._titles: dict[SystemName, str] = {}
         self._findings = Findings(self._save)
 
     @property
     def failed(self) -> bool:
         """Whether any measurement failed."""
-        outcomes = (*self._loads, *self._chores)
-        failures = (isinstance(each, Failure | BulkFailure) for each in outcomes)
+        failures = (isinstance(each, Failure) for each in self._loads)
         return bool(self._findings.failures) or any(failures)
 
     def run(self) -> None:
@@ -309,8 +325,8 @@ class _Bench:
         plan = self._plan
         with make_workspace(self._directory) as workspace, _display() as display:
             display.log(
-                f"{plan.rounds} × ({len(plan.cells)} loads × {len(plan.systems)} systems × "
-                f"{plan.seconds} s + {len(plan.chores)} tasks × {len(plan.bulk_systems)} systems): "
+                f"{plan.rounds} × {len(plan.cells)} loads × {len(plan.systems)} systems × "
+                f"{plan.seconds} s: "
                 f"about {plan.estimate_s() / 60:.0f} minutes, in {workspace}"
             )
             with _started(plan, engine, workspace, display) as systems:
@@ -321,16 +337,11 @@ class _Bench:
                     display.log(report.line(outcome))
                     self._loads.append(outcome)
                     self._save()
-                for done in runner.chores():
-                    display.log(bulk_report.line(done))
-                    self._chores.append(done)
-                    self._save()
 
     def _save(self) -> None:
         rows = table.rows(self._findings.figures)
         content = {
             **self._metadata,
-            "bulk": bulk_report.records(self._chores),
             "goals": self._findings.figures,
             "goals_table": [{**asdict(row), "verdict": row.verdict} for row in rows],
             "failures": self._findings.failures,
@@ -342,8 +353,6 @@ class _Bench:
         output = console()
         if self._loads:
             _print_loads(output, self._loads, self._titles)
-        if self._chores:
-            _print_bulk(output, self._chores, self._titles, self._plan.rows)
         if rows := table.rows(self._findings.figures):
             output.print(table.goals_table(rows))
         for what, reason in self._findings.failures.items():
@@ -357,14 +366,6 @@ def _print_loads(
 ) -> None:
     console.print(report.load_table(outcomes, titles), report.cpu_table(outcomes, titles))
     for note in report.notes(outcomes, titles):
-        console.print(note, highlight=False)
-
-
-def _print_bulk(
-    console: Console, outcomes: list[BulkOutcome], titles: Mapping[SystemName, str], rows: int
-) -> None:
-    console.print(bulk_report.bulk_table(outcomes, rows))
-    for note in bulk_report.notes(outcomes, titles):
         console.print(note, highlight=False)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import NamedTuple
@@ -26,21 +26,6 @@ class Script(StrEnum):
         return (f"--builtin={self}",)
 
 
-class BulkTask(StrEnum):
-    """The bulk operations in execution order, as later ones use COPY's table.
-
-    The JSON calls one a `chore`.
-    """
-
-    COPY = "COPY"
-    INDEX = "CREATE INDEX"
-    UPDATE = "UPDATE of a tenth"
-    VACUUM = "VACUUM"
-    GIN = "INSERT of jsonb, with GIN"
-    DATABASE = "CREATE DATABASE"
-    TABLES = "200 × CREATE TABLE"
-
-
 class SystemName(StrEnum):
     """The systems that can be compared."""
 
@@ -54,10 +39,6 @@ class SystemName(StrEnum):
 
 BASELINE = SystemName.QUORUM
 """The system that ratios refer to. It has Boreal's durability: four of six copies at commit."""
-
-
-BULK_SYSTEMS = (SystemName.BOREAL, SystemName.QUORUM, SystemName.ALONE)
-"""The systems that run bulk tasks; the others exist only to break down the cost of a commit."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -80,20 +61,11 @@ class Turn(NamedTuple):
     system: SystemName
 
 
-class BulkTurn(NamedTuple):
-    """One step of the plan: a bulk task on one system in one round."""
-
-    round: int
-    """The round's number, counted from 1."""
-    chore: BulkTask
-    system: SystemName
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """The plan of a run: in each round, every load and every bulk task on every system.
+    """The plan of a run: in each round, every load on every system.
 
-    Invariant: systems alternate within each load or task, so background noise affects all alike,
+    Invariant: systems alternate within each load, so background noise affects all alike,
     and the starting system rotates, so none is always first.
     """
 
@@ -103,9 +75,6 @@ class Plan:
     scale: int
     seconds: int
     rounds: int = 1
-    chores: tuple[BulkTask, ...] = ()
-    rows: int = 0
-    """The number of rows that COPY loads. The other bulk tasks scale with it."""
 
     @property
     def cells(self) -> tuple[Cell, ...]:
@@ -116,34 +85,17 @@ class Plan:
             for clients in self.clients
         )
 
-    @property
-    def bulk_systems(self) -> tuple[SystemName, ...]:
-        """The systems that run bulk tasks; empty without tasks."""
-        return tuple(name for name in self.systems if self.chores and name in BULK_SYSTEMS)
-
     def turns(self) -> Iterator[Turn]:
         """Yield each run of a pgbench load on a system, in execution order."""
-        return (Turn(*turn) for turn in self._in_turn(self.cells, self.systems))
-
-    def bulk_turns(self) -> Iterator[BulkTurn]:
-        """Yield each run of a bulk task on a system, in execution order."""
-        return (BulkTurn(*turn) for turn in self._in_turn(self.chores, self.bulk_systems))
-
-    def _in_turn[Work](
-        self, works: Sequence[Work], systems: Sequence[SystemName]
-    ) -> Iterator[tuple[int, Work, SystemName]]:
         for number in range(self.rounds):
-            for place, work in enumerate(works):
-                first = (number + place) % len(systems)
-                for system in (*systems[first:], *systems[:first]):
-                    yield number + 1, work, system
+            for place, cell in enumerate(self.cells):
+                first = (number + place) % len(self.systems)
+                for system in (*self.systems[first:], *self.systems[:first]):
+                    yield Turn(number + 1, cell, system)
 
     def estimate_s(self) -> float:
         """Estimate the run's duration, including set-up. It takes longer on a busy machine."""
         one_load_s = self.seconds + 6
         one_system_s = 8 + 5 * self.scale  # mostly Boreal materializing the loaded pages
         loads = self.rounds * len(self.cells)
-        chores = self.rounds * len(self.chores) * len(self.bulk_systems)
-        return len(self.systems) * (
-            loads * one_load_s + (one_system_s if loads else 0)
-        ) + chores * (6 + self.rows / 50_000)
+        return len(self.systems) * (loads * one_load_s + one_system_s)

@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import LiteralString
 
-from bench import accounting, bulk, load
+from bench import accounting, load
 from bench.accounting import Kind, Usages
 from bench.load import Load
-from bench.plan import BulkTask, BulkTurn, Cell, Plan, SystemName, Turn
+from bench.plan import Cell, Plan, SystemName, Turn
 from bench.postgres import connected, query
 from bench.systems import StorageState, System, await_indexed
 from boreal.engines.postgres.binaries import PostgresBinaries
@@ -83,29 +83,7 @@ class Failure:
     reason: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BulkMeasurement:
-    """The duration and the cost of one bulk task on one system."""
-
-    round: int
-    chore: BulkTask
-    system: SystemName
-    took_s: float
-    cost: Cost
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BulkFailure:
-    """A bulk task that failed."""
-
-    round: int
-    chore: BulkTask
-    system: SystemName
-    reason: str
-
-
 Outcome = Measurement | Failure
-BulkOutcome = BulkMeasurement | BulkFailure
 Report = Callable[[str, float], None]
 """A callback that receives the current step and its progress, from 0 to 1."""
 
@@ -134,13 +112,12 @@ class Runner:
         self._systems = systems
         self._engine = engine
         self._report = report
-        self._worker = bulk.Worker(plan.rows)
 
     def prepare(self, name: SystemName) -> Prepared:
         """Load the tables, warm up, and leave the system paused."""
         system = self._systems[name]
         system.resume()  # it may share a cluster that another system left paused
-        took_s = self._fill(name, system) if self._plan.cells else 0.0
+        took_s = self._fill(name, system)
         self._report(f"{name}: waiting for deferred work", 0)
         settle_s = system.settle()
         settings = dict(query(system.target, _SETTINGS))
@@ -172,34 +149,12 @@ class Runner:
             finally:
                 system.pause()
 
-    def chores(self) -> Iterator[BulkOutcome]:
-        """Run the bulk tasks on prepared systems. A failure is yielded, and the rest continue."""
-        for turn in self._plan.bulk_turns():
-            system = self._systems[turn.system]
-            try:
-                system.resume()
-                yield self._do(turn)
-            except BorealError as error:
-                yield BulkFailure(**turn._asdict(), reason=error.message)
-            finally:
-                system.pause()
-
     def _measure(self, turn: Turn) -> Measurement:
         _, cell, name = turn
         system = self._systems[name]
         _vacuum(system)
         done, cost = self._with_cost(system, f"{name}: {cell}", lambda: self._load(cell, name))
         return Measurement(**turn._asdict(), load=done, cost=cost)
-
-    def _do(self, turn: BulkTurn) -> BulkMeasurement:
-        _, chore, name = turn
-        target = self._systems[name].target
-        self._report(f"{name}: {chore}", 0)
-        bulk.prepare(target, chore)
-        took_s, cost = self._with_cost(
-            self._systems[name], f"{name}: {chore}", lambda: self._worker.do(target, chore)
-        )
-        return BulkMeasurement(**turn._asdict(), took_s=took_s, cost=cost)
 
     def _with_cost[Result](
         self, system: System, what: str, work: Callable[[], Result]

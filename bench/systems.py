@@ -286,7 +286,7 @@ class Boreal:
         self._target: Target | None = None
         self._direct_target: Target | None = None
         self._processes = LocalProcesses(directory)
-        directory.mkdir(mode=0o711)
+        directory.mkdir(mode=0o711, exist_ok=True)
 
     @property
     def directory(self) -> Path:

@@ -14,7 +14,7 @@ from typing import Any
 import psutil
 import pytest
 
-from bench.plan import BULK_SYSTEMS, BulkTask
+from bench.everyday.jobs import jobs_of
 from boreal.concurrency.waiting import wait_until
 from boreal.errors import ProcessFailed
 from boreal.local.processes import LocalProcesses
@@ -23,7 +23,7 @@ from tests.support.services import require
 from tests.support.waiting import TIMEOUT_S
 
 BENCH = [sys.executable, "-m", "bench", "--scale=1", "--rounds=1", "--seconds=1"]
-BENCH += ["--scripts=simple-update", "--rows=1000"]
+BENCH += ["--scripts=simple-update"]
 
 
 @pytest.fixture
@@ -119,23 +119,19 @@ def test_it_measures_boreal_whole_and_in_part(disk: Path, tmp_path: Path) -> Non
 
 
 @pytest.mark.long
-def test_it_does_bulk_work(disk: Path, tmp_path: Path) -> None:
-    written = run(disk, tmp_path, "--only=bulk", "--systems=stock-alone")
-    assert written["outcomes"] == []
-    assert [done["chore"] for done in written["bulk"]] == list(BulkTask)
-    for done in written["bulk"]:
-        assert done["took_s"] > 0
-        assert done["cost"]["wal_bytes"] > 0
+@pytest.mark.parametrize("engine", ["postgres", "mysql"])
+def test_it_times_every_everyday_job(disk: Path, tmp_path: Path, engine: str) -> None:
+    """In a second round, too, which finds what the first left."""
+    timed = run(disk, tmp_path, f"--engine={engine}", "--size=0.01", "--rounds=2")["jobs"]
+    assert list(timed) == [job.name for jobs in jobs_of(engine, 1).values() for job in jobs]
+    for job in timed.values():
+        assert len(job["boreal"]["rounds_s"]) == len(job["stock"]["rounds_s"]) == 2
 
 
 @pytest.mark.long
-def test_it_compares_bulk_work(disk: Path, tmp_path: Path) -> None:
-    """In a second round, too, which finds what the first left."""
-    bulk = run(disk, tmp_path, "--only=bulk", "--rounds=2")["bulk"]
-    assert len(bulk) == 2 * len(BulkTask) * len(BULK_SYSTEMS)
-    for done in bulk:
-        assert done["speed_to_stock-quorum"] > 0
-        assert done["speed_to_stock-alone"] > 0
+def test_a_chosen_job_gets_its_tables_on_a_throwaway_fleet(disk: Path, tmp_path: Path) -> None:
+    timed = run(disk, tmp_path, "--throwaway", "--jobs=inserts", "--size=0.01")["jobs"]
+    assert list(timed) == ["inserts"]
 
 
 @pytest.mark.long

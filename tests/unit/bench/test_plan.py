@@ -7,7 +7,7 @@ from itertools import groupby
 
 import pytest
 
-from bench.plan import BULK_SYSTEMS, BulkTask, Plan, Script, SystemName
+from bench.plan import Plan, Script, SystemName
 
 
 @pytest.fixture
@@ -19,8 +19,6 @@ def plan() -> Plan:
         scale=20,
         seconds=20,
         rounds=2,
-        chores=tuple(BulkTask),
-        rows=1000,
     )
 
 
@@ -38,15 +36,6 @@ def test_the_systems_take_turns_within_a_load(plan: Plan) -> None:
 def test_none_is_always_first(plan: Plan) -> None:
     groups = groupby(plan.turns(), key=lambda turn: turn.cell)
     assert {next(group).system for _, group in groups} == set(plan.systems)
-
-
-def test_bulk_tasks_run_in_order_on_whole_systems_in_turn(plan: Plan) -> None:
-    bulk_turns = list(plan.bulk_turns())
-    assert len(set(bulk_turns)) == len(bulk_turns) == 2 * len(BulkTask) * len(BULK_SYSTEMS)
-    assert [chore for chore, _ in groupby(bulk_turns, key=lambda turn: turn.chore)] == 2 * [
-        *BulkTask
-    ]
-    assert {turn.system for turn in bulk_turns[:: len(BULK_SYSTEMS)]} == set(BULK_SYSTEMS)
 
 
 def test_the_estimate_covers_the_loads(plan: Plan) -> None:

@@ -1,0 +1,1 @@
+"""What an application's tests and migrations do, on Boreal and on one stock server with fsync."""
