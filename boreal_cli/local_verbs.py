@@ -30,7 +30,7 @@ LOCAL_VERBS: Final[Mapping[str, str]] = {
     "aws-env": _instead("`. deploy/secrets/aws.env`", "the aws.env that secrets.sh wrote"),
     "aws-keys": _SECRETS,
     "certificates": _SECRETS,
-    "rotate-key": "In containers, change the key file as docs/encryption.md describes",
+    "rotate-key": "In containers, change the key file as docs/keys.md describes",
     "experiment": _instead("`--against compose`", "`--against kubernetes`"),
     "rehearse": "In containers, run `boreal experiment` with a `command` workload (docs/lab.md)",
 }

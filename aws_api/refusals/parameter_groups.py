@@ -25,7 +25,7 @@ DEFAULT_GROUP: Final = Refusal(
     source="https://docs.aws.amazon.com/AmazonRDS/latest/AuroraUserGuide/USER_WorkingWithDBClusterParamGroups.html",
 )
 OTHER_LOG_LINE_PREFIX: Final = Refusal(
-    what="a `log_line_prefix` other than [Aurora's two](logs.md#parameters)",
+    what="a `log_line_prefix` other than [Aurora's two](monitoring.md#log-parameters)",
     code="InvalidParameterValue",
     source="https://docs.aws.amazon.com/AmazonRDS/latest/AuroraUserGuide/USER_LogAccess.Concepts.PostgreSQL.overview.parameter-groups.html",
 )

@@ -78,7 +78,7 @@ def top(
 
     The load is the average number of active sessions, as Performance Insights measures it. With
     --control, first set the environment variables from that fleet's aws.env. See
-    docs/performance-insights.md.
+    docs/monitoring.md.
 
     \b
     Examples:

@@ -1,7 +1,8 @@
 """The samples of Enhanced Monitoring, in the shape of AWS's events in RDSOSMetrics.
 
 CPU, total and free memory and the process list are the instance's. Linux tells the rest only for
-the machine; docs/logs.md has the table. What cannot be read is left out. Sizes are in KiB.
+the machine; docs/internals/monitoring.md has the table. What cannot be read is left out. Sizes are
+in KiB.
 """
 
 from __future__ import annotations
