@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import wraps
 from pathlib import Path
@@ -69,15 +69,12 @@ def _show_note(text: str) -> None:
 class Verbs(click.Group):
     """A command group that prints errors without a traceback, and lists verbs in order of use."""
 
-    def __init__(self, *arguments: Any, **options: Any) -> None:
+    def __init__(
+        self, *arguments: Any, sections: Mapping[str, Iterable[str]] | None = None, **options: Any
+    ) -> None:
+        """Create the group. `sections` has the names that `--help` lists under each title."""
         super().__init__(*arguments, **options)
-        self._section_of: dict[click.Command, str] = {}
-
-    def add_section(self, title: str, verbs: Iterable[click.Command]) -> None:
-        """Add verbs that `--help` lists under a title."""
-        for verb in verbs:
-            self.add_command(verb)
-            self._section_of[verb] = title
+        self._section_of = {x: title for title, names in (sections or {}).items() for x in names}
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the verb."""
@@ -108,7 +105,7 @@ class Verbs(click.Group):
         width = max(map(len, self.commands), default=0)
         for name, verb in self.commands.items():
             row = (name.ljust(width), verb.get_short_help_str(_WHOLE_SUMMARY))
-            sections.setdefault(self._section_of.get(verb, "Commands"), []).append(row)
+            sections.setdefault(self._section_of.get(name, "Commands"), []).append(row)
         for title, rows in sections.items():
             with formatter.section(title):
                 formatter.write_dl(rows)

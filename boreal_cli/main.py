@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections import UserDict
+from importlib import import_module
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -10,39 +13,105 @@ from boreal import __version__
 from boreal.errors import BadUsage
 from boreal.names import ENVIRONMENT_PREFIX
 from boreal_cli.common import GlobalOptions, Verbs, on_command_line
-from boreal_cli.experiment import experiment, rehearse
 from boreal_cli.local_verbs import LOCAL_VERBS
-from boreal_cli.verbs import (
-    aws,
-    backups,
-    blue_green,
-    capacity,
-    clusters,
-    console,
-    cost,
-    fleet,
-    imports,
-    inspect,
-    instances,
-    master_key,
-    processes,
-    quota,
-    recover,
-    regions,
-    serve,
-    settings,
-    sql,
-    storage,
-    upgrades,
-    zero_etl,
-)
-from boreal_cli.verbs.exec import exec_
-from boreal_cli.verbs.top import top
 
+SECTIONS = {
+    "Start and stop": {
+        "up": "fleet.up",
+        "serve": "serve.serve",
+        "down": "fleet.down",
+        "delete": "fleet.delete",
+        "wait": "instances.wait",
+    },
+    "Connect": {
+        "psql": "sql.psql",
+        "pg_dump": "sql.pg_dump",
+        "pg_restore": "sql.pg_restore",
+        "pgbench": "sql.pgbench",
+        "pg_repack": "sql.pg_repack",
+        "mysql": "sql.mysql",
+        "mysqldump": "sql.mysqldump",
+        "dsn": "sql.dsn",
+        "exec": "exec.exec_",
+        "aws-env": "aws.aws_env",
+        "console": "console.console",
+    },
+    "Observe": {
+        "status": "inspect.status",
+        "top": "top.top",
+        "events": "inspect.events",
+        "logs": "processes.logs",
+        "cost": "cost.cost",
+        "verify": "inspect.verify",
+    },
+    "Instances": {
+        "add-reader": "instances.add_reader",
+        "remove-reader": "instances.remove_reader",
+        "failover": "instances.failover",
+        "capacity": "capacity.capacity",
+        "settings": "settings.settings",
+        "engines": "upgrades.engines",
+        "upgrade": "upgrades.upgrade",
+        "maintenance": "upgrades.maintenance",
+        "blue-green": "blue_green.blue_green",
+    },
+    "Clusters": {
+        "clusters": "clusters.clusters",
+        "create": "clusters.create",
+        "clone": "clusters.clone",
+        "drop": "clusters.drop",
+        "quota": "quota.quota",
+    },
+    "History and backups": {
+        "history": "clusters.history",
+        "backtrack": "clusters.backtrack",
+        "snapshot": "clusters.snapshot",
+        "restore": "clusters.restore",
+        "backups": "backups.backups",
+    },
+    "Import and replication": {
+        "import": "imports.import_",
+        "global": "regions.global_",
+        "integration": "zero_etl.integration",
+        "warehouse": "zero_etl.warehouse",
+    },
+    "Inject faults": {
+        "kill": "processes.kill",
+        "pause": "processes.pause",
+        "resume": "processes.resume",
+        "restart": "processes.restart",
+        "experiment": "experiment.experiment",
+        "rehearse": "experiment.rehearse",
+    },
+    "Administer the fleet": {
+        "storage": "storage.storage",
+        "recover": "recover.recover",
+        "rotate-key": "master_key.rotate_key",
+        "certificates": "processes.certificates",
+        "aws-keys": "aws.aws_keys",
+        "health": "processes.health",
+    },
+}
+"""The verbs by their heading in `--help`: each one's name, and where in `verbs/` it is defined."""
 _LOCAL_VERB_NAMES = ", ".join(LOCAL_VERBS)
 
 
-@click.group(cls=Verbs, context_settings={"help_option_names": ["-h", "--help"]})
+class _LazyVerbs(UserDict[str, Any]):
+    """The verbs by name. Each is imported on first use, so that a run loads only its own."""
+
+    def __getitem__(self, name: str) -> Any:
+        if isinstance(verb := self.data[name], str):
+            module, attribute = verb.split(".")
+            return getattr(import_module(f"boreal_cli.verbs.{module}"), attribute)
+        return verb
+
+
+@click.group(
+    cls=Verbs,
+    commands=_LazyVerbs(item for verbs in SECTIONS.values() for item in verbs.items()),
+    sections=SECTIONS,
+    context_settings={"help_option_names": ["-h", "--help"]},
+)
 @click.version_option(__version__)
 @click.option(
     "--control",
@@ -89,36 +158,6 @@ def main(context: click.Context, control: str | None, tls_dir: Path | None, inse
             f"{LOCAL_VERBS[verb]}"
         )
     context.obj = GlobalOptions(control=control, tls_dir=tls_dir, insecure=insecure)
-
-
-SECTIONS = {
-    "Start and stop": (fleet.up, serve.serve, fleet.down, fleet.delete, instances.wait),
-    "Connect": (*sql.CLIENTS, sql.dsn, exec_, aws.aws_env, console.console),
-    "Observe": (inspect.status, top, inspect.events, processes.logs, cost.cost, inspect.verify),
-    "Instances": (
-        *(instances.add_reader, instances.remove_reader, instances.failover, capacity.capacity),
-        *(settings.settings, upgrades.engines, upgrades.upgrade, upgrades.maintenance),
-        blue_green.blue_green,
-    ),
-    "Clusters": (clusters.clusters, clusters.create, clusters.clone, clusters.drop, quota.quota),
-    "History and backups": (
-        *(clusters.history, clusters.backtrack, clusters.snapshot, clusters.restore),
-        backups.backups,
-    ),
-    "Import and replication": (
-        *(imports.import_, regions.global_, zero_etl.integration, zero_etl.warehouse),
-    ),
-    "Inject faults": (
-        *(processes.kill, processes.pause, processes.resume, processes.restart, experiment),
-        rehearse,
-    ),
-    "Administer the fleet": (
-        *(storage.storage, recover.recover, master_key.rotate_key, processes.certificates),
-        *(aws.aws_keys, processes.health),
-    ),
-}
-for _title, _verbs in SECTIONS.items():
-    main.add_section(_title, _verbs)
 
 
 if __name__ == "__main__":

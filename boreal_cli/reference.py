@@ -71,7 +71,7 @@ def page() -> str:
     for title, verbs in SECTIONS.items():
         blocks.append(f"## {title}")
         for verb in verbs:
-            verb_path = f"boreal {verb.name}"
+            verb_path = f"boreal {verb}"
             for path, command in commands(verb_path, documented[verb_path]).items():
                 blocks.append(f"{'###' if path == verb_path else '####'} `{path}`")
                 blocks += _description(path, command)
@@ -81,7 +81,7 @@ def page() -> str:
 def _index() -> str:
     rows = ["| section | commands |", "|---|---|"]
     for title, verbs in SECTIONS.items():
-        links = ", ".join(f"[`{verb.name}`](#boreal-{verb.name})" for verb in verbs)
+        links = ", ".join(f"[`{verb}`](#boreal-{verb})" for verb in verbs)
         rows.append(f"| {title} | {links} |")
     return "\n".join(rows)
 

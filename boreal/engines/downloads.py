@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import platform
 import sys
 from pathlib import Path
 
@@ -43,4 +42,4 @@ def cached_download(name: str) -> Path:
     if not cache.is_absolute():
         # The servers' account cannot enter /root, so each of root's clusters would need a copy.
         cache = Path("/var/cache") if os.geteuid() == 0 else Path.home() / ".cache"
-    return cache / "boreal" / f"{name}-{platform.machine()}"
+    return cache / "boreal" / f"{name}-{os.uname().machine}"

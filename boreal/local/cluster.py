@@ -14,7 +14,6 @@ from typing import Any
 
 from boreal.engines import POSTGRES, majors
 from boreal.errors import BadUsage, NotNow
-from boreal.local import prometheus
 from boreal.local.fleet import FleetConfig, port_names
 from boreal.local.process_record import look
 from boreal.model.loopback import Hosts
@@ -284,6 +283,8 @@ class ClusterConfig:
         """Write Prometheus's scrape targets: all processes for the first cluster, the `started`
         instances for another.
         """
+        from boreal.local import prometheus  # `boreal dsn` does not need it
+
         listed = [each for each in self.compute if self.is_first or each.name in started]
         ports = {str(each.name): each.metrics_port for each in listed}
         if self.is_first:

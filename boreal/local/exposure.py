@@ -6,7 +6,6 @@ Only the endpoints and the AWS API are exposed. All other ports stay on loopback
 from __future__ import annotations
 
 import re
-import socket
 from dataclasses import dataclass
 from ipaddress import IPv4Address
 from typing import Final
@@ -64,7 +63,9 @@ class Exposure:
         """
         if not self.is_external:
             return []
-        import psutil  # `boreal dsn` does not need it
+        import socket  # `boreal dsn` needs neither
+
+        import psutil
 
         found = (each for interface in psutil.net_if_addrs().values() for each in interface)
         addresses = {each.address for each in found if each.family == socket.AF_INET}

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import hashlib
 import os
-import secrets
 import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -90,7 +89,7 @@ def ensure_copy(path: Path, source: Path, *, keep_links: bool = False) -> None:
 def _replacement(path: Path) -> Iterator[Path]:
     """Yield an unused name, and then rename that file to `path`."""
     make_public_directory(path.parent)
-    draft = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
+    draft = path.with_name(f".{path.name}.{os.urandom(4).hex()}")
     try:
         yield draft
         draft.replace(path)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import glob
 import os
 import resource
-import secrets
 import stat
 from contextlib import suppress
 from pathlib import Path
@@ -20,7 +19,7 @@ OPEN_FILES = 65_536
 
 def write_atomic(path: Path, content: str | bytes, *, mode: int = PRIVATE) -> None:
     """Replace `path` by `content`, durably: a crash leaves the old file or the new one."""
-    draft = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
+    draft = path.with_name(f".{path.name}.{os.urandom(4).hex()}")
     descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
     try:
         with os.fdopen(descriptor, "w" if isinstance(content, str) else "wb") as file:

@@ -203,101 +203,98 @@ def _client(engine: str, name: str, help_text: str) -> click.Command:
     return verb(cluster_option(_target_options(arguments(run))))
 
 
-CLIENTS = (
-    _client(
-        POSTGRES,
-        "psql",
-        """Run psql, connected to the cluster's writer as the master user.
+psql = _client(
+    POSTGRES,
+    "psql",
+    """Run psql, connected to the cluster's writer as the master user.
 
-        ARGUMENTS are passed to psql. See docs/connecting.md.
+    ARGUMENTS are passed to psql. See docs/connecting.md.
 
-        \b
-        Examples:
-          boreal psql
-          boreal psql --reader -c 'select count(*) from orders'
-        """,
-    ),
-    _client(
-        POSTGRES,
-        "pg_dump",
-        """Dump a PostgreSQL database, with a pg_dump that matches the cluster's version.
-
-        ARGUMENTS are passed to pg_dump. Use --dbname to dump a database other than `postgres`.
-
-        \b
-        Examples:
-          boreal pg_dump --dbname=shop --format=custom > shop.dump
-        """,
-    ),
-    _client(
-        POSTGRES,
-        "pg_restore",
-        """Restore a PostgreSQL dump into the cluster, with pg_restore.
-
-        ARGUMENTS are passed to pg_restore. Name the target database with --dbname; without it,
-        pg_restore does not connect to the cluster.
-
-        \b
-        Examples:
-          boreal pg_restore --dbname=postgres shop.dump
-        """,
-    ),
-    _client(
-        POSTGRES,
-        "pgbench",
-        """Run the pgbench benchmark against the cluster.
-
-        ARGUMENTS are passed to pgbench. A pgbench client stops when its connection breaks, for
-        example in a failover; --max-tries retries transactions but does not reconnect. To keep the
-        load running through failovers, restart pgbench in a loop, as in the last example.
-
-        \b
-        Examples:
-          boreal pgbench --initialize --scale 10
-          until boreal pgbench -c 4 -T 60; do sleep 1; done
-        """,
-    ),
-    _client(
-        POSTGRES,
-        "pg_repack",
-        """Rewrite bloated tables online, with a pg_repack that matches the cluster's extension.
-
-        ARGUMENTS are passed to pg_repack. As on Aurora, it needs `CREATE EXTENSION pg_repack` and
-        --no-superuser-check. See docs/extensions.md.
-
-        \b
-        Examples:
-          boreal pg_repack --no-superuser-check --table=orders
-        """,
-    ),
-    _client(
-        MYSQL,
-        "mysql",
-        """Run the mysql client, connected to the cluster's writer as the master user.
-
-        ARGUMENTS are passed to mysql. See docs/mysql.md.
-
-        \b
-        Examples:
-          boreal mysql
-          boreal mysql --reader -e 'select count(*) from orders'
-        """,
-    ),
-    _client(
-        MYSQL,
-        "mysqldump",
-        """Dump the databases of a MySQL cluster, with mysqldump.
-
-        ARGUMENTS are passed to mysqldump, and must name the database, such as `boreal`. The option
-        --set-gtid-purged=OFF is set by default, so that `boreal mysql` can load the dump.
-
-        \b
-        Examples:
-          boreal mysqldump boreal > dump.sql
-        """,
-    ),
+    \b
+    Examples:
+      boreal psql
+      boreal psql --reader -c 'select count(*) from orders'
+    """,
 )
-"""The verbs that run the engines' client programs, in the version of the server."""
+pg_dump = _client(
+    POSTGRES,
+    "pg_dump",
+    """Dump a PostgreSQL database, with a pg_dump that matches the cluster's version.
+
+    ARGUMENTS are passed to pg_dump. Use --dbname to dump a database other than `postgres`.
+
+    \b
+    Examples:
+      boreal pg_dump --dbname=shop --format=custom > shop.dump
+    """,
+)
+pg_restore = _client(
+    POSTGRES,
+    "pg_restore",
+    """Restore a PostgreSQL dump into the cluster, with pg_restore.
+
+    ARGUMENTS are passed to pg_restore. Name the target database with --dbname; without it,
+    pg_restore does not connect to the cluster.
+
+    \b
+    Examples:
+      boreal pg_restore --dbname=postgres shop.dump
+    """,
+)
+pgbench = _client(
+    POSTGRES,
+    "pgbench",
+    """Run the pgbench benchmark against the cluster.
+
+    ARGUMENTS are passed to pgbench. A pgbench client stops when its connection breaks, for
+    example in a failover; --max-tries retries transactions but does not reconnect. To keep the
+    load running through failovers, restart pgbench in a loop, as in the last example.
+
+    \b
+    Examples:
+      boreal pgbench --initialize --scale 10
+      until boreal pgbench -c 4 -T 60; do sleep 1; done
+    """,
+)
+pg_repack = _client(
+    POSTGRES,
+    "pg_repack",
+    """Rewrite bloated tables online, with a pg_repack that matches the cluster's extension.
+
+    ARGUMENTS are passed to pg_repack. As on Aurora, it needs `CREATE EXTENSION pg_repack` and
+    --no-superuser-check. See docs/extensions.md.
+
+    \b
+    Examples:
+      boreal pg_repack --no-superuser-check --table=orders
+    """,
+)
+mysql = _client(
+    MYSQL,
+    "mysql",
+    """Run the mysql client, connected to the cluster's writer as the master user.
+
+    ARGUMENTS are passed to mysql. See docs/mysql.md.
+
+    \b
+    Examples:
+      boreal mysql
+      boreal mysql --reader -e 'select count(*) from orders'
+    """,
+)
+mysqldump = _client(
+    MYSQL,
+    "mysqldump",
+    """Dump the databases of a MySQL cluster, with mysqldump.
+
+    ARGUMENTS are passed to mysqldump, and must name the database, such as `boreal`. The option
+    --set-gtid-purged=OFF is set by default, so that `boreal mysql` can load the dump.
+
+    \b
+    Examples:
+      boreal mysqldump boreal > dump.sql
+    """,
+)
 
 
 @click.command()

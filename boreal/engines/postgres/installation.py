@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import os
 import re
-import subprocess
 import sys
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
@@ -212,6 +211,8 @@ def locate(home: Path) -> Installation:
 
 
 def _version_of(program: Path) -> str:
+    import subprocess  # `boreal psql` does not need it
+
     try:
         done = subprocess.run(
             [str(program), "--version"],

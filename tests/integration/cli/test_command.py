@@ -57,7 +57,10 @@ def test_dsn_is_one_line(config: cluster.ClusterConfig) -> None:
 @pytest.mark.parametrize(
     ("verb", "unneeded"),
     [
-        ("dsn", {"grpc", "rich", "psycopg", "psutil", "asyncio"}),
+        (
+            "dsn",
+            {"grpc", "rich", "psycopg", "psutil", "socket", "subprocess", "boreal_cli.verbs.fleet"},
+        ),
         ("status", {"rich", "psycopg", "psutil", "boreal.quorum"}),
     ],
 )

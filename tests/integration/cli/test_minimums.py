@@ -26,7 +26,7 @@ assert prctl(SET_SECCOMP, FILTER, struct.pack("HP", len(rules), ctypes.addressof
 # Imports come first, because that user may be unable to read the checkout.
 WITHOUT_ACCOUNT = """
 import os, boreal_cli.main, boreal_cli.init_scripts, boreal_cli.summary
-import boreal.operations.lifecycle
+import boreal.operations.lifecycle, boreal_cli.verbs.fleet
 os.environ.pop("HOME", None)
 os.setuid(54321)
 boreal.local.cluster.default_data_dir()  # each command does, for its help
