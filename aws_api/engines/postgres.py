@@ -115,48 +115,53 @@ class PostgresParameters:
         Of the stored values only the preloaded libraries and those for TLS count: a bad one must
         not block a change.
         """
+        binaries = self._binaries()
         tls = {name: value for name, value in stored.items() if name in tls_settings.NAMES}
-        values = {**tls, **chosen, **self._libraries({**stored, **chosen})}
+        values = {**tls, **chosen, **_libraries(binaries, {**stored, **chosen})}
         if re.fullmatch(r"[0-9]{6,9}", values.get(settings.BUFFERS, "")):
             del values[settings.BUFFERS]  # only an instance knows whether its class has room
-        settings.check(self._binaries(), values)
-        if unknown := sorted(chosen.keys() - self._known(values).keys()):
+        settings.check(binaries, values)
+        if unknown := sorted(chosen.keys() - _known(binaries, values).keys()):
             raise BadUsage(f"{unknown[0]} cannot be changed: PostgreSQL has no such setting.")
 
     def listing(self, values: Mapping[str, str]) -> list[Parameter]:
         """All parameters of a group that sets these values, sorted by name."""
-        known = self._known(values)
+        binaries = self._binaries()
+        known = _known(binaries, values)
         defaults = {
             **dict.fromkeys(_PER_INSTANCE, ""),
             **{name: "" for name, each in known.items() if each.context == "internal"},
             **PREWARM,
             **settings.CRON_SETTINGS,
             **defaults_of(self.major, values),
-            settings.PRELOADED: ",".join(settings.preloaded(self._binaries(), "")),
+            settings.PRELOADED: ",".join(settings.preloaded(binaries, "")),
         }
         listed = {name: _parameter(known[name], defaults) for name in sorted(known)}
-        if lacking := settings.left_out(self._binaries(), values.get(settings.PRELOADED, "")):
+        if lacking := settings.left_out(binaries, values.get(settings.PRELOADED, "")):
             note = f"Libraries to preload. These change nothing here: {', '.join(lacking)}."
             listed[settings.PRELOADED] = replace(listed[settings.PRELOADED], description=note)
         return list(listed.values())
 
     def _binaries(self) -> PostgresBinaries:
+        """Find the build. That runs programs and walks its files, so do it once for a call."""
         chosen = default_source(self.engine_dir, self.major)
         return find_binaries(self.engine_dir, chosen or self.installation)
 
-    def _known(self, values: Mapping[str, str]) -> Mapping[str, Setting]:
-        """All settings that exist for a group, including those of the libraries that it
-        preloads.
-        """
-        try:
-            return {**settings.check(self._binaries(), self._libraries(values)), **_OF_BOREAL}
-        except BadUsage:  # `check` reports a bad library
-            return {**settings.catalog(self._binaries()), **_OF_BOREAL}
 
-    def _libraries(self, values: Mapping[str, str]) -> dict[str, str]:
-        """The setting that preloads a group's libraries, and the usual ones that the build has."""
-        usual = filter(self._binaries().has_library, _USUAL_LIBRARIES)
-        return {settings.PRELOADED: ",".join((values.get(settings.PRELOADED, ""), *usual))}
+def _known(binaries: PostgresBinaries, values: Mapping[str, str]) -> Mapping[str, Setting]:
+    """All settings that exist for a group, including those of the libraries that it
+    preloads.
+    """
+    try:
+        return {**settings.check(binaries, _libraries(binaries, values)), **_OF_BOREAL}
+    except BadUsage:  # `check` reports a bad library
+        return {**settings.catalog(binaries), **_OF_BOREAL}
+
+
+def _libraries(binaries: PostgresBinaries, values: Mapping[str, str]) -> dict[str, str]:
+    """The setting that preloads a group's libraries, and the usual ones that the build has."""
+    usual = filter(binaries.has_library, _USUAL_LIBRARIES)
+    return {settings.PRELOADED: ",".join((values.get(settings.PRELOADED, ""), *usual))}
 
 
 def _parameter(setting: Setting, defaults: Mapping[str, str]) -> Parameter:

@@ -2,7 +2,8 @@
 
 Only a start shows whether a file will do: PostgreSQL parses it, loads the libraries that it names,
 has them check their own settings, and allocates shared memory. The trial is in single-user mode, so
-it listens nowhere. It takes a few tenths of a second, and a run of initdb the first time.
+it listens nowhere. It takes a few tenths of a second, and a run of initdb for a user's first trial
+of a build.
 """
 
 from __future__ import annotations
@@ -22,14 +23,13 @@ from functools import cache, lru_cache
 from pathlib import Path
 from typing import Final
 
+from boreal.engines.downloads import cached_download
 from boreal.engines.postgres.binaries import TOOL_TIMEOUT_S, PostgresBinaries
 from boreal.errors import BadUsage, ProcessFailed
 from boreal.observability import logs
 from boreal.system.cached_files import ensure_file
 from boreal.system.memory import memory_limit_bytes
 
-_TEMPLATE: Final = "trial-start.zip"
-"""The file, in the engine's directory, that holds a zipped data directory as initdb leaves it."""
 _UNUSED: Final = ("base/4/", "base/5/")
 """The directories of the databases template0 and postgres, which a trial start does not need."""
 _ON_DEMAND: Final = ("auto_explain", "pg_trgm", "plpgsql", "vector")
@@ -171,7 +171,10 @@ def _data_directory(engine: PostgresBinaries) -> Iterator[Path]:
 
 @cache
 def _template(engine: PostgresBinaries) -> bytes:
-    path = engine.home / _TEMPLATE
+    """A zipped data directory as initdb leaves it, which all fleets share in the user's cache."""
+    # Not the program's content: each fleet's copy has that fleet's path in it.
+    build = f"{engine.version.partition(' ')[0]}-{engine.tool('postgres').stat().st_size}"
+    path = cached_download("trial-starts") / f"postgresql-{build}.zip"
     if _is_intact(path):
         return path.read_bytes()
     packed = io.BytesIO()

@@ -69,7 +69,7 @@ _BALANCE = "select count(*), sum(balance) from accounts"
 def _cluster() -> Iterator[LocalCluster]:
     with fleet_directory() as directory:
         engine = find_binaries(directory / "engine", DEFAULT.bundled)
-        trial_start(engine, "")  # its template is the last file that the tree gets
+        trial_start(engine, "")  # its cached template must come from the stock initdb
         initdb = engine.tool("initdb")
         initdb.rename(initdb.with_suffix(".stock"))
         initdb.write_text(_INITDB)
