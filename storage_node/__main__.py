@@ -55,6 +55,7 @@ from storage_node.log.rebuild import Rebuild
 from storage_node.log.service import BundlesService, StorageLogService
 from storage_node.log.volumes import Volumes
 from storage_node.node_id import node_id
+from storage_node.pages import process
 from storage_node.rewrap import rewrap_all
 from storage_node.scrub.metrics import scrub_metrics
 from storage_node.scrub.scrubber import Scrubber
@@ -291,8 +292,6 @@ def main(
     insecure: bool,
 ) -> None:
     """Run a Boreal storage node."""
-    from storage_node.pages import process
-
     allow_open_files()
     config = StorageConfig(
         name=NodeName(name),

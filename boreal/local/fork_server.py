@@ -9,7 +9,6 @@ If it is absent, busy or out of date, the program is executed as usual.
 from __future__ import annotations
 
 import ctypes
-import gc
 import importlib
 import json
 import os
@@ -30,6 +29,7 @@ from boreal.local.cluster import fleet_of
 from boreal.local.process_record import look
 from boreal.names import CONTROL
 from boreal.observability.process_title import retitle
+from boreal.system.memory import freeze_objects
 from boreal.system.socket_paths import ShortPaths
 from boreal_launcher import AS_MODULE
 
@@ -139,6 +139,7 @@ def begin(directory: Path) -> None:
     raises SystemExit once the program has ended.
     """
     parent = os.getpid()
+    freeze_objects()  # those that the caller shares too
     if os.fork():
         return
     ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
@@ -150,8 +151,7 @@ def begin(directory: Path) -> None:
         importlib.import_module(name)
         del sys.modules[name]  # it is to be run as a program, not imported
     versions = _versions()
-    gc.collect()
-    gc.freeze()  # else the next collection writes to all the memory that is shared
+    freeze_objects()
     path = _socket_path(directory)
     draft = path.with_suffix(".new")
     draft.unlink(missing_ok=True)

@@ -1,16 +1,27 @@
-"""How much memory a process may use, and what malloc does with memory that it frees."""
+"""How much memory a process may use, when it returns freed memory, and what its forks share."""
 
 from __future__ import annotations
 
 import ctypes
+import gc
 import os
+import sys
+import threading
+import time
 from collections.abc import Iterator
+from functools import cache
+from itertools import filterfalse
 from pathlib import Path
+from types import CodeType
 from typing import Final
 
 KEPT_BYTES: Final = 32 * 1024 * 1024
 """The most freed memory that a process keeps at the end of its heap."""
-_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
+IDLE_S = 5.0
+"""How long a process must be idle before it returns its freed memory to the kernel."""
+_IDLE_SHARE_OF_A_CORE: Final = 0.03
+_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8
+_MOST_GAPS: Final = 5000
 _LIMIT_FILES: Final = {"cgroup": "memory.limit_in_bytes", "cgroup2": "memory.max"}
 """The file that holds a cgroup's memory limit, by the type of the cgroup file system."""
 
@@ -49,14 +60,59 @@ def _read(path: Path) -> str:
         return ""
 
 
+@cache
 def keep_freed() -> None:
-    """Make glibc keep freed memory for the next allocation; without glibc this does nothing.
+    """Make glibc keep freed memory while the process is busy; without glibc this does nothing.
 
     A batch of pages is some hundred KiB, allocated and freed several times. By default glibc
     returns it to the kernel each time, and the kernel zeroes it again. That took over half the CPU
-    time of a page message.
+    time of a page message. A thread returns the memory whenever the process has been idle.
     """
-    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
-    if mallopt is not None:
-        mallopt(_M_TRIM_THRESHOLD, KEPT_BYTES)
-        mallopt(_M_MMAP_THRESHOLD, KEPT_BYTES)
+    libc = ctypes.CDLL(None)
+    if hasattr(libc, "malloc_trim"):
+        libc.mallopt(_M_TRIM_THRESHOLD, KEPT_BYTES)
+        libc.mallopt(_M_MMAP_THRESHOLD, KEPT_BYTES)
+        libc.mallopt(_M_ARENA_MAX, 1)  # malloc_trim leaves the end of every other arena
+        threading.Thread(target=_trim_when_idle, args=(libc,), name="trim", daemon=True).start()
+
+
+def _trim_when_idle(libc: ctypes.CDLL) -> None:
+    while True:
+        before_s = time.process_time()
+        time.sleep(IDLE_S)
+        if time.process_time() - before_s < IDLE_S * _IDLE_SHARE_OF_A_CORE:
+            libc.malloc_trim(ctypes.c_size_t(0))
+
+
+def freeze_objects() -> None:
+    """Make all present objects immortal (PEP 683), so that forked processes keep sharing them.
+
+    `gc.freeze` only stops the collector's writes. Each use of an object would still change its
+    reference count, and so copy its page: 7 MiB for each process. Call it before there is a thread.
+    """
+    # CPython has no public function for this, though it exports its own.
+    if immortalize := getattr(ctypes.pythonapi, "_Py_SetImmortal", None):
+        immortalize.argtypes, immortalize.restype = (ctypes.py_object,), None
+        found = gc.get_objects()
+        while found:
+            marked = []
+            for each in filterfalse(sys._is_immortal, found):  # noqa: SLF001
+                immortalize(each)
+                marked.append(each)
+            found = gc.get_referents(*marked)
+            found += (each.co_consts for each in marked if type(each) is CodeType)
+    gc.freeze()
+    _fill_heap_gaps()
+
+
+def _fill_heap_gaps() -> None:
+    """Use up the free chunks of glibc's heap. A fork would copy a page for each that it takes."""
+    libc = ctypes.CDLL(None)
+    if hasattr(libc, "malloc_trim"):
+        libc.malloc.restype = libc.sbrk.restype = ctypes.c_void_p
+        libc.malloc_trim(ctypes.c_size_t(0))
+        end = libc.sbrk(ctypes.c_ssize_t(0))
+        for size in map(ctypes.c_size_t, (4096, 256, 16)):
+            for _ in range(_MOST_GAPS):
+                if libc.malloc(size) >= end:
+                    break

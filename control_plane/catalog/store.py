@@ -48,7 +48,6 @@ from control_plane.cluster.view import Replica, ReplicaKind, ReplicaStage
 from control_plane.cluster_service import ClusterService
 from control_plane.fleet.model import GroupId
 from control_plane.fleet.volumes import VolumeIndex, affects_index
-from control_plane.runtime.kubernetes_objects import options
 from control_plane.state_backend import LocalBackend, StateBackend
 
 STORE: Final = "control.db"
@@ -383,6 +382,8 @@ class Catalog:
 
 def _migrate_settings(entry: Entry) -> None:
     """Write the former defaults of a stored cluster as its settings. A crash repeats that."""
+    from control_plane.runtime.kubernetes_objects import options  # loads aiohttp: 0.2 s and 7 MiB
+
     spec = deepcopy(entry.spec)
     of_instances = {name.lower().replace("-", "_") for name in options(spec)[0]}
     migrated = partial(former_defaults.migrated, spec.engine, of_instances=of_instances)

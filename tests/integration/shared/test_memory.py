@@ -1,4 +1,5 @@
-"""Goal: large messages are not allocated from the kernel anew each time; cgroups' limits count.
+"""Goal: large messages are not allocated from the kernel anew each time; an idle process returns
+freed memory; forks keep sharing objects; cgroups' limits count.
 
 Method: a process of its own allocates and frees as a message of pages does, and counts its page
 faults. Files as the kernel shows them in containers stand for /proc and /sys.
@@ -14,6 +15,7 @@ import pytest
 
 from boreal.system.memory import memory_limit_bytes
 from compute_node.engines.postgres.server.sizing import shared_buffers_mib
+from tests.support.waiting import TIMEOUT_S
 
 _MIB = 1024 * 1024
 _MESSAGES = 200
@@ -39,16 +41,51 @@ print(faults() - before)
 """
 
 
-def _faults(how: str) -> int:
-    done = subprocess.run(
-        [sys.executable, "-c", _PROGRAM, how], capture_output=True, text=True, check=True
-    )
-    return int(done.stdout)
+_IDLE = """
+import psutil, time
+from boreal.system import memory
+
+memory.IDLE_S = 0.1
+memory.keep_freed()
+process = psutil.Process()
+held = [b"x" * 8192 for _ in range(2048)]
+before = process.memory_info().rss
+del held
+while (returned := before - process.memory_info().rss) < 2**23:
+    time.sleep(0.3)
+print(returned)
+"""
+_FORK = """
+import os, resource, sys
+from boreal.system.memory import freeze_objects
+
+shared = [[str(number)] for number in range(100_000)]
+if sys.argv[1] == "frozen":
+    freeze_objects()
+if not os.fork():
+    lengths = sum(len(text) for each in shared for text in each)
+    print(resource.getrusage(resource.RUSAGE_SELF).ru_minflt, flush=True)
+    os._exit(0)
+os.wait()
+"""
+
+
+def _output(program: str, *arguments: str) -> int:
+    command = [sys.executable, "-c", program, *arguments]
+    return int(subprocess.check_output(command, timeout=TIMEOUT_S))
 
 
 def test_freed_memory_is_used_again_without_the_kernel() -> None:
-    assert _faults("kept") < _MESSAGES
-    assert _faults("given back") > 10 * _MESSAGES
+    assert _output(_PROGRAM, "kept") < _MESSAGES
+    assert _output(_PROGRAM, "given back") > 10 * _MESSAGES
+
+
+def test_an_idle_process_returns_its_freed_memory() -> None:
+    assert _output(_IDLE) >= 8 * _MIB
+
+
+def test_a_fork_reads_frozen_objects_without_copying_their_pages() -> None:
+    assert _output(_FORK, "frozen") < _output(_FORK, "mortal") / 4
 
 
 @pytest.mark.parametrize(
