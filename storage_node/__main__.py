@@ -138,7 +138,7 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
             for job in jobs:
                 job.cancel()
     except ExceptionGroup as errors:
-        if isinstance(refusal := first_of(errors), BadUsage):  # the control plane's
+        if isinstance(refusal := first_of(errors), BadUsage):  # by the control plane, or a port
             raise refusal from None
         raise
     finally:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Callable
 from typing import Protocol
 
 from boreal.concurrency.tasks import Backoff
+from boreal.errors import BadUsage
 from boreal.observability import logs
 from boreal.types import NodeName
 
@@ -14,6 +16,8 @@ _FIRST_PAUSE_SECONDS = 0.5
 _LONGEST_PAUSE_SECONDS = 10.0
 _HEALTHY_SECONDS = 30.0
 """How long the page process must have run for the restart backoff to be reset."""
+_REFUSED_STARTS = 2
+"""How many starts a page process gets if it cannot run. A killed node's may still hold a port."""
 WAKE_INTERVAL_SECONDS = 0.2
 """The interval within which appends wake the page process only once. A page read wakes it
 immediately.
@@ -87,11 +91,16 @@ class PageSupervisor:
             self._process.notify()
 
     async def run(self) -> None:
-        """Keep a page process running until cancelled, and then stop it."""
+        """Keep a page process running until cancelled, and then stop it.
+
+        Raises BadUsage if none can run from the beginning. The node then ends, as when its own port
+        is taken, so that whoever has started it does not wait for pages.
+        """
         if self._start is None:
             return
         clock = asyncio.get_running_loop().time
         backoff = Backoff(_FIRST_PAUSE_SECONDS, _LONGEST_PAUSE_SECONDS)
+        refusals = 0
         try:
             while True:
                 started = clock()
@@ -99,6 +108,9 @@ class PageSupervisor:
                 self.starts += 1
                 _log.info("page process started", pid=process.pid)
                 status = await process.ended()
+                refusals += status == os.EX_CONFIG
+                if refusals == self.starts == _REFUSED_STARTS:
+                    raise BadUsage("its page process cannot run; the lines above say why")
                 if clock() - started >= _HEALTHY_SECONDS:
                     backoff.reset()
                 _log.error("page process died", status=status, restart_in_seconds=backoff.delay_s)

@@ -26,8 +26,9 @@ from pathlib import Path
 import uvloop
 
 from boreal import engines
-from boreal.concurrency.tasks import TaskGroup
+from boreal.concurrency.tasks import TaskGroup, first_of
 from boreal.concurrency.waiting import ends_within, process_end, until_beat_s
+from boreal.errors import BadUsage
 from boreal.observability import logs
 from boreal.observability.metrics import served
 from boreal.observability.process_title import retitle
@@ -56,6 +57,8 @@ _PR_SET_PDEATHSIG = 1
 _WAKE_UP = b"\1"
 _PRELOADED = engines.lookup().log, engines.lookup().redo
 """The engine's modules, imported before any fork so that the processes share their memory."""
+
+_log = logs.Log()
 
 
 class PageProcess:
@@ -237,13 +240,17 @@ async def _release_files(volumes: PageVolumes, awake: asyncio.Event) -> None:
 
 
 def _work(config: StorageConfig, wake_ups: int) -> None:
-    """Run the page process."""
+    """Run the page process. It exits with EX_CONFIG if it cannot run, as when a port is taken."""
     ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent handles it
     gc.set_threshold(_COLLECT_AFTER)
     logs.start(f"{config.name}/pages")
     take_identity(config.tls_dir, insecure=config.tls_dir is None)
-    uvloop.run(serve(config, wake_ups))
+    try:
+        uvloop.run(serve(config, wake_ups))
+    except* BadUsage as errors:
+        _log.error("page process cannot run", why=str(first_of(errors)))
+        sys.exit(os.EX_CONFIG)
 
 
 if __name__ == "__main__":
