@@ -124,7 +124,7 @@ class Application:
                 what = f"the application ended at its start, with {self.exit}"
                 raise _failure(what, self._output, self._redactor)
             about = next((x.labels for x in self._metrics() if x.name == _PROCESS_INFO), None)
-            error = attempts.next_error() if about else "its endpoints do not answer"
+            error = attempts.next_error() if about else "`boreal exec` is still starting"
             if about and not error:
                 break
             if timeout.is_over() or timeout.elapsed_s > _START_STRETCH * spec.start_timeout_s:

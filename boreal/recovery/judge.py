@@ -301,7 +301,9 @@ def _warnings(
     if held := max((each.symptoms.held_silent_sessions for each in late), default=0):
         yield (
             "sessions of the lost writer that the application still had open after half of the "
-            f"allowed time: {held}. A request on one hangs; give the connections a socket timeout"
+            f"allowed time: {held}. A request on one hangs; give the connections a socket "
+            "timeout. That does not close an idle one, so also add a check that uses it, or limit "
+            "its idle time"
         )
     if few := _few_commits(checks, seen, _steady_s(checks, timing, seen)):
         yield f"{few}. If not every check needs a commit of its own, {_COUNT_IDS}"
