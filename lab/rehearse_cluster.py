@@ -69,8 +69,6 @@ class ClusterChoice:
                 with display.waiting("running the set-up command ..."):
                     set_up(setup, current.state_dir, log)
                 made = [each for each in _clusters(current) if each.uid not in known]
-                # A clone that the `boreal` command has made may be a safety copy, or a test's.
-                made = [each for each in made if self.created or chosen_master_user(each)]
                 if not self.existing.cluster and (spec := choose(made, self.created)):
                     home = _await_created(current, spec, display)
                     current = stack.enter_context(
@@ -123,11 +121,14 @@ def _clusters(deployment: LocalDeployment) -> list[ClusterSpec]:
 
 def choose(made: Sequence[ClusterSpec], wanted: str) -> ClusterSpec | None:
     """Choose among the clusters that a set-up command has created: the one named `wanted`, or
-    without a name the only one with instances. Pure.
+    without a name the only one of the AWS API with instances. Pure.
 
     Returns None if there is none, and raises BadUsage if they leave no choice or several.
     """
-    made = [each for each in made if wanted in {"", each.name, identifier_of(each)}]
+    if wanted:
+        made = [each for each in made if wanted in {each.name, identifier_of(each)}]
+    else:  # a clone that the `boreal` command has made may be a safety copy, or a test's
+        made = [each for each in made if chosen_master_user(each)]
     usable = [each for each in made if each.instances]
     names = ", ".join(sorted(map(identifier_of, usable or made)))
     if len(usable) > 1:

@@ -193,3 +193,12 @@ def test_the_manuals_listener_lets_sqlalchemy_recover(shop, by_iam):
                 shop.fleet.rotate_secret(_NAME)
 
         assert rehearsal.assert_recovers(check, fault, within_s=120) > 0
+
+
+@pytest.mark.parametrize("is_scheduled", [False, True])
+def test_a_rotation_leaves_the_schedule_as_it_was(shop, is_scheduled):
+    secrets = shop.account.client("secretsmanager")
+    change = secrets.rotate_secret if is_scheduled else secrets.cancel_rotate_secret
+    change(SecretId=shop.secret)
+    shop.fleet.rotate_secret(_NAME, gap_s=0)
+    assert secrets.describe_secret(SecretId=shop.secret)["RotationEnabled"] is is_scheduled

@@ -6,8 +6,10 @@ Method: the command, on directories in which nothing runs.
 import re
 from pathlib import Path
 
+import pytest
 from click.testing import CliRunner
 
+from boreal.names import EXEC_CLUSTER_VARIABLE
 from boreal_cli.local_verbs import LOCAL_VERBS
 from boreal_cli.main import main
 from tests.support.ports import free_ports
@@ -38,3 +40,14 @@ def test_a_local_verb_says_that_it_ignores_the_variable(tmp_path):
 def test_down_of_one_cluster_does_not_become_that_of_the_fleet(config):
     result = with_control_variable(config.data_dir, "down", "--cluster=dev")
     assert "there is no cluster 'dev'" in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("option", "chosen"), [((), "shop"), (("--cluster=dev",), "dev"), (("--data-dir={}",), None)]
+)
+def test_the_cluster_of_exec_is_the_default_unless_an_option_names_a_place(config, option, chosen):
+    variables = {"BOREAL_DATA_DIR": str(config.data_dir), EXEC_CLUSTER_VARIABLE: "shop"}
+    words = ["dsn", *(each.format(config.data_dir) for each in option)]
+    result = CliRunner().invoke(main, words, env=variables)
+    assert re.findall(r"there is no cluster '(\w+)'", result.stderr) == [chosen] * bool(chosen)
+    assert chosen or f":{config.postgres_port}/" in result.stdout

@@ -10,6 +10,8 @@ from urllib.parse import quote, quote_plus
 
 import pytest
 
+from boreal.local import allocation, master_login
+from boreal.model.login import Login
 from lab.redaction import Redactor, redact
 from lab.workloads.command import Command
 
@@ -42,6 +44,10 @@ def test_each_encoding_is_hidden(encoding, before):
     [
         ("mysql://shop:fetched@db:3306/shop", "mysql://shop:*******@db:3306/shop"),
         ("db/?Action=connect&X-Amz-Signature=0af3", "db/?Action=connect&X-Amz-Signature=****"),
+        (
+            "PGPASSWORD=fetched MYSQL_PWD=other USER=shop",
+            "PGPASSWORD=******* MYSQL_PWD=***** USER=shop",
+        ),
         ("GET http://localhost:8000/a@b 200", "GET http://localhost:8000/a@b 200"),
     ],
 )
@@ -62,3 +68,13 @@ def test_a_copied_log_keeps_all_other_bytes(tmp_path):
     with log.open("rb") as source:
         Redactor(dsn="password=Zq7w9XvK3y").copy(source, tmp_path / "copy")
     assert (tmp_path / "copy").read_bytes() == b"\xff\r\nSTATEMENT: password '**********'"
+
+
+def test_the_password_that_a_clone_inherits_is_hidden(tmp_path):
+    (first := allocation.create(tmp_path, postgres_port=5432)).save()
+    source, clone = (allocation.another(first, name, 5432) for name in ("shop", "trial"))
+    for config in (source, clone):
+        config.data_dir.mkdir(parents=True, exist_ok=True)
+        config.save()
+    master_login.store(tmp_path, "shop", Login(user="owner", password="Zq7w9XvK3y", database="d"))
+    assert Redactor(state_dir=clone.data_dir).text("owner Zq7w9XvK3y") == "owner **********"

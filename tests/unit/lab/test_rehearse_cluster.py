@@ -5,6 +5,7 @@ from click.testing import CliRunner
 from prometheus_client.samples import Sample
 
 from boreal.errors import BadUsage
+from boreal.model.identifiers import AWS_ATTRIBUTE
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
 from boreal_cli.main import main
 from boreal_cli.verbs.clusters import create
@@ -13,8 +14,12 @@ from lab.proxy_pinning import pinning
 from lab.rehearse import rehearse
 from lab.rehearse_cluster import choose, where
 
-SHOP, MAIL = (ClusterSpec(name=x, instances=[InstanceSpec()]) for x in ("shop", "mail"))
-EMPTY = ClusterSpec(name="staging")
+OF_THE_API = {AWS_ATTRIBUTE: '{"master_username": "owner"}'}
+SHOP, MAIL = (
+    ClusterSpec(name=x, instances=[InstanceSpec()], attributes=OF_THE_API) for x in ("shop", "mail")
+)
+EMPTY = ClusterSpec(name="staging", attributes=OF_THE_API)
+CLONE = ClusterSpec(name="copy", instances=[InstanceSpec()])
 
 
 @pytest.mark.parametrize("verb", [rehearse, exec_])
@@ -39,6 +44,12 @@ def test_the_only_new_cluster_with_instances_or_the_named_one_is_chosen():
         choose([SHOP, MAIL], "")
     with pytest.raises(BadUsage, match="no instance in staging"):
         choose([EMPTY], "")
+
+
+def test_a_clone_of_the_boreal_command_is_chosen_only_by_name():
+    assert choose([CLONE], "") is None
+    assert choose([CLONE, SHOP], "") == SHOP
+    assert choose([CLONE, SHOP], "copy") == CLONE
 
 
 def test_an_unknown_cluster_is_awaited_only_in_a_temporary_fleet(tmp_path, monkeypatch):
