@@ -7,7 +7,7 @@ the session's time zone or character set. Both sessions must have the same SQL m
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from boreal.engines.mysql.tokens import TableName, quote_name
@@ -43,22 +43,27 @@ _AS_TEXT: Final = {
 """The SQL expression that turns a column into text, by column type. Any other type is hashed first,
 so that no row's text exceeds max_allowed_packet.
 """
+_WITH_STRINGS: Final = _AS_TEXT | dict.fromkeys(
+    ("char", "varchar"), "CONCAT(LENGTH({0}), ':', CAST({0} AS BINARY))"
+)
+"""The same, but quicker, for columns of equal types: a row has at most 64 KiB of these strings."""
 
 
-def row_text(columns: Iterable[tuple[str, str]]) -> str:
+def row_text(columns: Iterable[tuple[str, str]], as_text: Mapping[str, str] = _AS_TEXT) -> str:
     """An SQL expression that joins a row's values into a short text. `columns` are names and
     types.
     """
-    texts = (_AS_TEXT.get(kind, "MD5({})").format(quote_name(name)) for name, kind in columns)
+    texts = (as_text.get(kind, "MD5({})").format(quote_name(name)) for name, kind in columns)
     values = "".join(f", IFNULL(CAST({text} AS BINARY), 'null')" for text in texts)
     return f"CONCAT_WS(',', ''{values})"
 
 
-def row_hash(columns: Iterable[tuple[str, str]]) -> str:
+def row_hash(columns: Iterable[tuple[str, str]], as_text: Mapping[str, str] = _AS_TEXT) -> str:
     """An SQL expression for a 60-bit hash of a row's `columns`, which are names and types."""
-    return f"CAST(CONV(LEFT(MD5({row_text(columns)}), 15), 16, 10) AS UNSIGNED)"
+    return f"CAST(CONV(LEFT(MD5({row_text(columns, as_text)}), 15), 16, 10) AS UNSIGNED)"
 
 
 def checksum_query(table: TableName, columns: Iterable[tuple[str, str]]) -> str:
     """A query, without arguments, for a table's number of rows and the sum of their hashes."""
-    return f"SELECT COUNT(*), IFNULL(SUM({row_hash(columns)}), 0) FROM {table.quoted}"  # noqa: S608
+    hashed = row_hash(columns, _WITH_STRINGS)
+    return f"SELECT COUNT(*), IFNULL(SUM({hashed}), 0) FROM {table.quoted}"  # noqa: S608

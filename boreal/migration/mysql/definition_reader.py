@@ -23,11 +23,11 @@ from boreal.operations.printable import printable
 
 # ruff: noqa: S608 - the queries are composed of constants, quoted names and the server's own text
 
-_FOR_TABLES = (
-    "sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', time_zone = '+00:00', "
-    "foreign_key_checks = OFF, restrict_fk_on_non_standard_key = OFF"
+SET_FOR_TABLES = (
+    f"{TOOL_COMMENT} SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', "
+    "time_zone = '+00:00', foreign_key_checks = OFF, restrict_fk_on_non_standard_key = OFF"
 )
-"""The session settings under which any table of the source can be created, in any order."""
+"""The statement after which a session can create any table of the source, in any order."""
 _FLOATS = """SELECT table_schema, table_name, column_name
     FROM information_schema.columns JOIN information_schema.tables USING (table_schema, table_name)
     WHERE table_type = 'BASE TABLE' AND data_type = 'float' AND numeric_scale IS NULL
@@ -124,7 +124,7 @@ class DefinitionReader:
                 name = Name(schema, table)
                 text = self._show("TABLE", name)[1]
                 text = _corrected(text, labels.get(name, {}), defaults.get(name, {}))
-                before = (*_using(schema), f"{TOOL_COMMENT} SET {_FOR_TABLES}".encode())
+                before = (*_using(schema), SET_FOR_TABLES.encode())
                 yield Definition(kind="TABLE", name=name, text=text, before=before)
 
     def _views(self) -> Iterator[Definition]:

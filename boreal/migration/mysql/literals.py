@@ -7,16 +7,17 @@ from collections.abc import Collection, Iterator
 
 from boreal.migration.mysql.dump import identifier
 
-_QUOTED = r"`(?:[^`]|``)*`|'(?:[^'\\]|\\.)*'"
-_TOKEN = re.compile(rf"{_QUOTED}|GENERATED ALWAYS AS \(|CHECK \(|[()]", re.DOTALL)
-_TERM = re.compile(rf"{_QUOTED}|from_unixtime\((?:[^(),']|\([^()']*\))*\)", re.DOTALL)
+QUOTED = r"`(?:[^`]|``)*`|'(?:[^'\\]|\\.)*'"
+"""A pattern for a quoted name or string in SHOW CREATE TABLE."""
+_TOKEN = re.compile(rf"{QUOTED}|GENERATED ALWAYS AS \(|CHECK \(|[()]", re.DOTALL)
+_TERM = re.compile(rf"{QUOTED}|from_unixtime\((?:[^(),']|\([^()']*\))*\)", re.DOTALL)
 _OFFSETS = (
     *(f"{hours:+03d}:00" for hours in sorted(range(-12, 15), key=abs)),
     *("-09:30", "-03:30", "-02:30", "+03:30", "+04:30", "+05:30", "+05:45", "+06:30", "+08:45"),
     *("+09:30", "+10:30", "+12:45", "+13:45"),
 )
 """The UTC offsets that are in use anywhere, with whole hours near UTC first."""
-_COMPUTES = re.compile(r"GENERATED ALWAYS|CHECK \(|PARTITION BY|[(,]\(")
+COMPUTES = re.compile(r"GENERATED ALWAYS|CHECK \(|PARTITION BY|[(,]\(")
 """A pattern for a generated column, check, partitioning or functional index in a CREATE TABLE."""
 
 
@@ -48,7 +49,7 @@ def zone_expression(definition: str, timestamps: Collection[str]) -> str:
     A stored column such as `date(at)` has the value that it got in the zone of the session that
     wrote the row, and a check held in that zone. `definition` is from SHOW CREATE TABLE.
     """
-    if not _COMPUTES.search(definition):
+    if not COMPUTES.search(definition):
         return "'+00:00'"  # other zones skip an hour, in which a TIMESTAMP within JSON may be
     names = {identifier(name) for name in timestamps}
 

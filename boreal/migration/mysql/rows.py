@@ -6,15 +6,16 @@ global lock that managed servers refuse.
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from itertools import repeat
+from collections import defaultdict, deque
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from itertools import batched, chain, cycle, repeat
+from typing import Any
 
 from boreal.engines.mysql import table_checksum
 from boreal.engines.mysql.tokens import TableName
 from boreal.errors import Failed
-from boreal.migration.mysql import inventory, json_documents, literals
+from boreal.migration.mysql import inventory, json_documents, literals, result_packets
 from boreal.migration.mysql.dump import identifier
 from boreal.migration.mysql.inventory import Name
 from boreal.migration.mysql.session import Row, Session, SqlFailed
@@ -28,6 +29,10 @@ EXPRESSION_SETTINGS = (
 )
 """The settings, besides the time zone, on which the value of a generated column may depend."""
 _BATCH_BYTES = 2**20
+"""The size of the rows of one transaction."""
+_STATEMENT_BYTES = 48 * 2**10
+"""The usual size of an INSERT. A much longer one's parse tree exceeds the CPU's cache."""
+_LARGE_ROW_BYTES = 16 * _BATCH_BYTES
 _SUBQUERY_BYTES = _BATCH_BYTES // 20
 """The bytes that each subquery for a JSON value counts towards the size limit of an INSERT batch.
 Its temporary tables last for the whole statement.
@@ -41,15 +46,23 @@ _LOADING = (
     "foreign_key_checks = OFF"
 )
 
+type _Batch = tuple[bytes, list[bytes]]
+"""The time zone in which to insert some rows, and those rows, all as SQL."""
+
 
 class Loader:
-    """Copies rows from the source. It changes `target`'s settings, so it needs its own session."""
+    """Copies rows from the source. It reads the next batch while each of `targets` inserts one.
 
-    def __init__(self, source: Session, target: Session) -> None:
-        self._source, self._target = source, target
-        for setting in EXPRESSION_SETTINGS:
-            target.rows(f"SET {setting} = %s", (source.value(f"SELECT @@global.{setting}"),))
-        target.rows(_LOADING)
+    It changes their settings, so they must be sessions of its own.
+    """
+
+    def __init__(self, source: Session, *targets: Session) -> None:
+        self._source, self._targets = source, targets
+        values = {name: source.value(f"SELECT @@global.{name}") for name in EXPRESSION_SETTINGS}
+        for target in targets:
+            for setting, value in values.items():
+                target.rows(f"SET {setting} = %s", (value,))
+            target.rows(_LOADING)
 
     def copy(self, name: Name, advance: Callable[[int], None] = lambda _: None) -> int:
         """Fill an empty table that has no triggers, and return the number of rows.
@@ -64,37 +77,94 @@ class Loader:
     def _copy(self, name: Name, advance: Callable[[int], None]) -> int:
         found = self._source.rows(_COLUMNS, (name.schema, name.name))
         timestamps = [column for column, kind, _ in found if kind == "timestamp"]
-        zones = literals.zone_expression(inventory.definition(self._source, name), timestamps)
+        definition = inventory.definition(self._source, name)
+        zone = literals.zone_expression(definition, timestamps)
         kinds = {column: kind for column, kind, is_generated in found if not is_generated}
-        values = [literals.value_expression(x, kind) for x, kind in kinds.items() if kind != "json"]
-        documents = [column for column, kind in kinds.items() if kind == "json"]
-        # One result column for most values, since each one costs this process time.
-        joined = ", ',', ".join(values) or "_binary''"
-        results = ", ".join(
-            (f"CONCAT({joined})", zones, *map(json_documents.expression, documents))
+        # Without a key, rows are stored in the order of arrival. A full-text index refuses an
+        # FTS_DOC_ID below an earlier one.
+        is_ordered = "\n  PRIMARY KEY " not in definition or "FULLTEXT KEY" in definition
+        rows = _insert(
+            self._targets[:1] if is_ordered else self._targets,
+            f"INSERT INTO {name.sql} ({','.join(map(identifier, kinds))}) VALUES ".encode(),  # noqa: S608
+            self._read(name, kinds, zone),
+            advance,
         )
-        insert = f"INSERT INTO {name.sql} ({','.join(map(identifier, kinds))}) VALUES ".encode()  # noqa: S608
-        rows = 0
-        streamed = self._source.stream(f"SELECT {results} FROM {name.sql}")  # noqa: S608
-        for zone, batch in _batches(streamed, name, documents):
-            self._target.rows("SET time_zone = IFNULL(%s, @@global.time_zone)", (zone,))
-            sql = insert + b",".join(batch)
-            rows += self._target.run(sql)[0]
-            advance(len(sql))
         if any(row[1] == _TOO_LARGE for row in self._source.rows("SHOW WARNINGS")):
             raise _too_large(name)
         return rows
+
+    def _read(self, name: Name, kinds: Mapping[str, str], zone: str) -> Iterator[_Batch]:
+        """Yield a table's rows. `kinds` has its stored columns' types, and `zone` is from
+        `zone_expression`.
+        """
+        values = [literals.value_expression(x, kind) for x, kind in kinds.items() if kind != "json"]
+        documents = [column for column, kind in kinds.items() if kind == "json"]
+        joined = ", ',', ".join(values) or "_binary''"
+        # The source writes each row's SQL, unless this process has to add to it or sort it.
+        is_plain = not documents and not zone.startswith("CASE")
+        results = (
+            [f"CONCAT('(', {joined}, ')')"]
+            if is_plain
+            else [f"CONCAT({joined})", f"QUOTE({zone})", *map(json_documents.expression, documents)]
+        )
+        query = f"SELECT {', '.join(results)} FROM {name.sql}"  # noqa: S608
+        streamed = self._source.stream(query, _BATCH_BYTES)
+        if not is_plain:
+            rows = map(result_packets.values, chain.from_iterable(streamed))
+            yield from _assembled(rows, name, documents)
+            return
+        for batch in map(result_packets.only_values, streamed):
+            if not all(batch):
+                raise _too_large(name)
+            yield zone.encode(), batch
+
+
+def _insert(
+    sessions: Sequence[Session],
+    insert: bytes,
+    batches: Iterable[_Batch],
+    advance: Callable[[int], None],
+) -> int:
+    """Commit each batch, in the sessions in turn, and return the number of rows.
+
+    `insert` is the statement up to its rows.
+    """
+
+    def run(session: Session, zone: bytes, batch: list[bytes], size_bytes: int) -> int:
+        session.run(b"SET time_zone = IFNULL(%b, @@global.time_zone)" % zone)
+        session.run(b"BEGIN")
+        parts = batched(batch, max(1, len(batch) * _STATEMENT_BYTES // size_bytes), strict=False)
+        inserted = sum(session.run(insert + b",".join(part))[0] for part in parts)
+        session.run(b"COMMIT")
+        return inserted
+
+    rows = 0
+    running: deque[Future[int]] = deque()
+    with ThreadPoolExecutor(len(sessions)) as threads:
+        try:
+            for (zone, batch), session in zip(batches, cycle(sessions)):
+                size_bytes = sum(map(len, batch))
+                # Large rows are inserted one at a time, which bounds the memory.
+                while len(running) >= (1 if size_bytes > _LARGE_ROW_BYTES else len(sessions)):
+                    rows += running.popleft().result()
+                running.append(threads.submit(run, session, zone, batch, size_bytes))
+                advance(size_bytes)
+            return rows + sum(each.result() for each in running)
+        except BaseException:
+            for session in sessions:
+                session.disconnect()
+            raise
 
 
 def _too_large(name: Name) -> Failed:
     return Failed(printable(f"a row of {name} exceeds the source's max_allowed_packet; raise that"))
 
 
-def _batches(
-    rows: Iterable[Row], name: Name, json_columns: Sequence[str]
-) -> Iterator[tuple[str | None, list[bytes]]]:
-    """Yield batches of rows as SQL, each with the time zone in which to insert it."""
-    batches: dict[str | None, list[bytes]] = defaultdict(list)
+def _assembled(
+    rows: Iterable[Sequence[Any]], name: Name, json_columns: Sequence[str]
+) -> Iterator[_Batch]:
+    """Join each row's other values and its JSON documents, and batch the rows by time zone."""
+    batches: dict[bytes, list[bytes]] = defaultdict(list)
     size_bytes, table = 0, repeat(str(name))
     for plain, zone, *documents in rows:
         if plain is None or None in documents:
@@ -107,6 +177,12 @@ def _batches(
         batches[zone].append(row)
         size_bytes += len(row) + row.count(json_documents.SUBQUERY) * _SUBQUERY_BYTES
     yield from batches.items()
+
+
+def checksum_query(source: Session, name: Name) -> str:
+    """The query by which `check_copy` compares a table."""
+    columns = source.rows(table_checksum.COLUMNS, (name.schema, name.name))
+    return table_checksum.checksum_query(TableName(name.schema, name.name), columns)
 
 
 def check_copy(source: Session, target: Session, name: Name) -> None:

@@ -9,10 +9,11 @@ from typing import Any, Self
 
 import pymysql
 from pymysql.constants import SERVER_STATUS
-from pymysql.cursors import DictCursor, SSCursor
+from pymysql.cursors import DictCursor
 
 from boreal.client.mysql_connection import MysqlConnection
 from boreal.errors import Failed
+from boreal.migration.mysql.result_packets import read_rows
 from boreal.migration.mysql.script import MAX_STATEMENT_BYTES
 from boreal.migration.source import Target
 from boreal.operations.printable import printable
@@ -121,21 +122,13 @@ class Session:
             with suppress(OSError):  # it has just been closed
                 socket.socket.shutdown(connected, socket.SHUT_RDWR)
 
-    def stream(self, sql: str) -> Iterator[Row]:
-        """Yield a query's rows as they arrive.
+    def stream(self, sql: str, batch_bytes: int) -> Iterator[list[bytes]]:
+        """Yield a query's rows as they arrive, in batches, for `result_packets` to decode.
 
         Unless all are read, the session can only be closed.
         """
         with self._translated():
-            cursor = self._connection.cursor(SSCursor)
-            cursor.execute(sql)
-            try:
-                yield from iter(cursor.fetchone, None)
-            except BaseException:
-                # PyMySQL would read the rest of the table before it lets go of the result.
-                if result := cursor._result:  # type: ignore[attr-defined]  # noqa: SLF001
-                    result.unbuffered_active = False
-                raise
+            yield from read_rows(self._connection, sql, batch_bytes)
 
     def run(self, sql: bytes) -> tuple[int, int]:
         """Run SQL in the session's character set; count the changed rows and the warnings."""

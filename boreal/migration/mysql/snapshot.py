@@ -4,18 +4,26 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack
+from typing import Self
 
 from boreal.engines.mysql.compared_server import LONG_STATEMENTS
 from boreal.engines.mysql.schema_changes import ALTER_COUNT, DEFINITIONS, digest
 from boreal.errors import NotNow
 from boreal.migration.mysql import inventory
 from boreal.migration.mysql.address import Address
+from boreal.migration.mysql.deferred_indexes import DeferredIndexes
 from boreal.migration.mysql.inventory import Name, Position
-from boreal.migration.mysql.rows import Loader, check_copy
-from boreal.migration.mysql.session import Session, SqlFailed, target_session
+from boreal.migration.mysql.rows import Loader, check_copy, checksum_query
+from boreal.migration.mysql.session import Row, Session, SqlFailed, target_session
 from boreal.migration.progress import progress
 from boreal.migration.source import Job
 
+_LOADING_SESSIONS = 3
+"""Enough to keep the new cluster busy while a session waits for its commit."""
+_DEFERRING_BYTES = 4 * 2**20
+"""The size of a table from which building its indexes afterwards saves more than the DDL costs."""
 _LOCK_ATTEMPTS = 10
 _LOCK_WAIT_TIMEOUT = 1205
 _DEFINITION_CHANGES = """SHOW GLOBAL STATUS WHERE variable_name IN ('Com_rename_table',
@@ -55,18 +63,27 @@ class Snapshot:
         """
         total_bytes = sum(table.size_bytes for table in self.tables.values())
         rows = done_bytes = 0
-        with target_session(job.target) as loading, progress("rows", total_bytes) as show:
+        with ExitStack() as stack:
+            show = stack.enter_context(progress("rows", total_bytes))
+            indexing, *loading = (
+                stack.enter_context(target_session(job.target))
+                for _ in range(1 + _LOADING_SESSIONS)
+            )
+            large = [x for x, table in self.tables.items() if table.size_bytes >= _DEFERRING_BYTES]
+            indexes = DeferredIndexes(indexing, large)
+            completion = stack.enter_context(_Completion(self._source, target, indexing, indexes))
 
             def advance(size_bytes: int) -> None:
                 nonlocal done_bytes
                 done_bytes += size_bytes
                 show(min(done_bytes, total_bytes))
 
-            loader = Loader(self._source, loading)
+            loader = Loader(self._source, *loading)
             for name in self.tables:
                 with self._source.savepoint():
                     rows += loader.copy(name, advance)
-                    check_copy(self._source, target, name)
+                    completion.begin(name)
+            completion.wait()
         return rows
 
     def check_definitions(self) -> None:
@@ -81,6 +98,57 @@ class Snapshot:
                 "a table or trigger of the source was altered or renamed during the copy; "
                 "import again while its schema does not change"
             )
+
+
+class _Completion:
+    """Builds the indexes of a copied table and compares it, while the next table is copied.
+
+    It takes one table at a time, so that two ALTER TABLE cannot deadlock over a foreign key.
+    """
+
+    def __init__(
+        self, source: Session, target: Session, indexing: Session, indexes: DeferredIndexes
+    ) -> None:
+        """`indexing` is the session of `indexes`."""
+        self._source, self._target, self._indexing = source, target, indexing
+        self._indexes = indexes
+        self._thread = ThreadPoolExecutor(1)
+        self._running: tuple[Name, Future[list[Row]], list[Row]] | None = None
+        """The table in progress, and its checksums in the new cluster and in the source."""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, failure: object, *_: object) -> None:
+        if failure:
+            self._indexing.disconnect()
+            self._target.disconnect()
+        self._thread.shutdown()
+
+    def begin(self, name: Name) -> None:
+        """Wait for the previous table, and begin this one."""
+        self.wait()
+        query = checksum_query(self._source, name)
+        ours = self._thread.submit(self._complete, name, query)
+        self._running = name, ours, _checksum(self._source, name, query)
+
+    def wait(self) -> None:
+        """Wait for the table in progress. Raises Failed if it differs from the source's."""
+        if self._running:
+            (name, ours, theirs), self._running = self._running, None
+            if ours.result() != theirs:
+                check_copy(self._source, self._target, name)  # it finds the columns that differ
+
+    def _complete(self, name: Name, query: str) -> list[Row]:
+        self._indexes.add(name)
+        return _checksum(self._target, name, query)
+
+
+def _checksum(session: Session, name: Name, query: str) -> list[Row]:
+    try:
+        return session.scan(query)
+    except SqlFailed as error:
+        raise error.during(f"comparing {name}") from None
 
 
 def _block_writes(lock: Session, source: Session) -> None:
