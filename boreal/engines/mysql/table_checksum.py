@@ -46,7 +46,7 @@ so that no row's text exceeds max_allowed_packet.
 _WITH_STRINGS: Final = _AS_TEXT | dict.fromkeys(
     ("char", "varchar"), "CONCAT(LENGTH({0}), ':', CAST({0} AS BINARY))"
 )
-"""The same, but quicker, for columns of equal types: a row has at most 64 KiB of these strings."""
+"""Quicker expressions, for columns of equal types. A row has at most 64 KiB of these strings."""
 
 
 def row_text(columns: Iterable[tuple[str, str]], as_text: Mapping[str, str] = _AS_TEXT) -> str:
