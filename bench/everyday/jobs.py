@@ -236,7 +236,14 @@ def _mysql_jobs(scaled: Callable[[int], int]) -> dict[str, list[Job]]:
         Job(
             name="dump",
             title="mysqldump",
-            program=("mysqldump", "--single-transaction", "--no-tablespaces", "boreal", "t"),
+            program=(
+                "mysqldump",
+                "--single-transaction",
+                "--set-gtid-purged=OFF",
+                "--no-tablespaces",
+                "boreal",
+                "t",
+            ),
             needs="mixed",
         ),
     ]
