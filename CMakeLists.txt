@@ -71,6 +71,7 @@ endforeach()
 boreal_library(boreal_resolver boreal/resolver)
 target_link_libraries(boreal_resolver PRIVATE resolv)  # dn_expand, before glibc 2.34
 target_link_options(boreal_resolver PRIVATE LINKER:-soname,libnss_boreal.so.2)
+boreal_library(boreal_skip_syncs boreal/local/skip_syncs)
 boreal_library(boreal_disk_faults lab/faults/native/disk)
 boreal_library(boreal_clock_faults lab/faults/native/clock)
 boreal_library(boreal_network_faults lab/faults/native/network)

@@ -14,7 +14,7 @@ from pathlib import Path
 from boreal.concurrency import locks
 from boreal.engines import POSTGRES, lookup
 from boreal.errors import BadUsage
-from boreal.local import cluster
+from boreal.local import cluster, throwaway
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.data_dir import delete_files
 from boreal.local.fleet import ENGINE
@@ -73,8 +73,8 @@ def temporary(experiment: Experiment, display: Display) -> Iterator[Deployment]:
 
 @contextmanager
 def temporary_with(new: NewCluster, readers: int, display: Display) -> Iterator[ClusterConfig]:
-    """A new cluster with the options of `boreal create`. Its fleet is deleted afterwards."""
-    with _temporary_directory(display) as directory:
+    """A new cluster with the options of `boreal create`, in a throwaway fleet."""
+    with _temporary_directory(display) as directory, throwaway.own(directory):
         with display.waiting("starting a temporary cluster ..."):
             config = new.start_fleet(directory, readers)
         yield config

@@ -15,6 +15,7 @@ import click
 
 from boreal.errors import BadUsage
 from boreal.local.cluster import default_data_dir, fleet_of
+from boreal.local.throwaway import is_throwaway
 from boreal.names import INSTANCE_NAMES
 from boreal.operations import clusters
 from boreal_cli.common import not_empty
@@ -126,11 +127,7 @@ class DeploymentOptions:
         if not (directory := self.directory):
             container_needs.check(experiment)
             return
-        if fleet_of(directory) != directory and (shared := _beyond_instances(experiment)):
-            raise BadUsage(
-                f"{experiment.name} has `{shared[0]}`, which affects the whole fleet. Run it on "
-                "the first cluster; on another one, faults can hit only its instances"
-            )
+        _check_fleet(experiment, directory, option)
         if experiment.cache_bytes:
             raise BadUsage(
                 f"{experiment.name} has a `cache-size`, and the lab does not change that of your "
@@ -153,6 +150,21 @@ class DeploymentOptions:
         else:
             with cluster_fixture.containers(existing, display):
                 yield partial(cluster_fixture.in_containers, existing, display=display)
+
+
+def _check_fleet(experiment: Experiment, directory: Path, option: str) -> None:
+    """Raise BadUsage if the fleet of the local cluster in `directory` rules out the experiment."""
+    if is_throwaway(directory):
+        raise BadUsage(
+            f"{directory} is in a throwaway fleet, which does not sync its files, so "
+            f"{experiment.name} would prove nothing about durability. Run it without {option}, "
+            "or on a fleet of `boreal up`"
+        )
+    if fleet_of(directory) != directory and (shared := _beyond_instances(experiment)):
+        raise BadUsage(
+            f"{experiment.name} has `{shared[0]}`, which affects the whole fleet. Run it on "
+            "the first cluster; on another one, faults can hit only its instances"
+        )
 
 
 def _beyond_instances(experiment: Experiment) -> list[str]:

@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from boreal.errors import BadUsage
-from boreal.local import cluster, init_progress, master_login, pending_change
+from boreal.local import cluster, init_progress, master_login, pending_change, throwaway
 from boreal.local.aws import NAME as AWS
 from boreal.local.fleet import ENGINE, KEY_FINGERPRINT, KEY_HISTORY, MASTER_KEY
 from boreal.names import CONTROL, INSTANCE_NAMES, REPLICATOR, WAREHOUSE, is_storage_node
@@ -31,6 +31,7 @@ _EARLY_FILES = frozenset(
         "prometheus-targets.json",
         pending_change.FILE,
         init_progress.FILE,
+        throwaway.FILE,
     }
 )
 """Files that `up` writes before cluster.json. A directory with only these counts as empty."""
@@ -141,9 +142,9 @@ def delete_files(data_dir: Path) -> list[str]:
 
     cluster.json is deleted last, so an interrupted deletion can be repeated.
     """
-    _remove(data_dir, _data(data_dir) | _EARLY_FILES - {_LOCKS})
+    _remove(data_dir, _data(data_dir) | _EARLY_FILES - {_LOCKS, throwaway.FILE})
     _remove(data_dir, frozenset({_CLUSTER_FILE}))
-    _remove(data_dir, frozenset({_LOCKS}))
+    _remove(data_dir, frozenset({_LOCKS, throwaway.FILE}))
     left = [path.name for path in data_dir.iterdir()]
     if not left:
         with suppress(OSError):  # a mount point, or a link to the directory: it stays, empty

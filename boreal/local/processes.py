@@ -32,7 +32,7 @@ from boreal import __version__
 from boreal.concurrency import locks
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.errors import BadUsage, ProcessFailed
-from boreal.local import fork_server, process_record, process_tree
+from boreal.local import fork_server, process_record, process_tree, throwaway
 from boreal.local.cluster import where_option
 from boreal.local.process_record import ProcessState, ProcessStatus, Record
 from boreal.model import instance_cache
@@ -326,13 +326,16 @@ class LocalProcesses:
     def _launch(
         self, name: str, command: Sequence[str], lock: int, store: Mapping[str, str] | None = None
     ) -> int:
+        throwaway.check_may_start(self._directory)
+        variables: Mapping[str, str] = environment.for_process(name, store)
         try:
+            variables = throwaway.with_skipped_syncs(self._directory, variables)
             make_private_directory(self._logs)
             self._save(name, Record(command=tuple(command), wanted=True))
             self.release(name)
         except OSError as error:
             raise ProcessFailed(f"cannot start {name}: {error.strerror}: {self._run}") from error
-        pid = self._detach(name, command, lock, environment.for_process(name, store))
+        pid = self._detach(name, command, lock, variables)
         if process_record.birth(pid) is None:
             raise self.failure(name, "ended as soon as it was started")
         return pid

@@ -17,6 +17,7 @@ from boreal.local import (
     ports,
     proxy_processes,
     running_release,
+    throwaway,
     warehouse,
 )
 from boreal.local.aws import NAME as AWS
@@ -76,6 +77,7 @@ def bring_up(options: UpOptions, reporter: Reporter | None = None) -> ClusterCon
     Interrupted, it stops again what it had started.
     """
     check_kernel()
+    throwaway.check_may_start(options.data_dir)
     Account.unprivileged()
     reporter = reporter or Silent()
     if running_release.is_other(options.data_dir):

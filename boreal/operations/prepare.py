@@ -23,6 +23,7 @@ from boreal.local import (
     pending_change,
     ports,
     replicator,
+    throwaway,
 )
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs, ports_of
@@ -327,11 +328,12 @@ def _new(options: UpOptions) -> ClusterConfig:
     _check_endpoint_free(options.data_dir, port, "--port")
     if options.reader_port:
         _check_endpoint_free(options.data_dir, options.reader_port, "--reader-port")
+    copies = throwaway.PAGE_COPIES if throwaway.is_throwaway(options.data_dir) else len(ZONES)
     config = allocation.create(
         options.data_dir,
         postgres_port=port,
         reader_port=options.reader_port,
-        page_copies=options.page_copies or len(ZONES),
+        page_copies=options.page_copies or copies,
         avoid=taken,
     )
     config = config.with_fleet(region=options.region or DEFAULT_REGION)

@@ -1,10 +1,17 @@
 """Goal: `boreal.testing` gives a user's tests a cluster without the CLI, and without pytest."""
 
+import os
 import subprocess
 import sys
+from pathlib import Path
 
+import psutil
+import psycopg
 import pytest
 
+from boreal.local.cluster import load
+from boreal.local.processes import LocalProcesses
+from boreal.testing import Cluster
 from tests.support.waiting import TIMEOUT_S
 
 PROGRAM = """
@@ -40,3 +47,34 @@ assert not [p for p in psutil.process_iter(["cmdline"]) if str(directory) in str
 @pytest.mark.long
 def test_a_throwaway_cluster_fails_over_is_cloned_and_leaves_nothing():
     subprocess.run([sys.executable, "-c", PROGRAM], check=True, timeout=2 * TIMEOUT_S)
+
+
+def storage_nodes(fleet):
+    """For each node: whether it skips syncs, and whether it has a file open with O_DSYNC, as the
+    page index is.
+    """
+    for name in load(fleet).fleet.storage_names:
+        node = psutil.Process(LocalProcesses(fleet).status(name).pid)
+        files = [file for each in (node, *node.children()) for file in each.open_files()]
+        skips = "boreal_skip_syncs" in Path(f"/proc/{node.pid}/maps").read_text()
+        yield skips, any(file.flags & os.O_DSYNC for file in files)
+
+
+def test_a_lasting_fleet_syncs_and_has_pages_on_every_node(cluster):
+    assert list(storage_nodes(cluster.directory)) == [(False, True)] * 6
+
+
+def test_a_throwaway_fleet_skips_its_syncs_and_loses_nothing_to_kills():
+    with Cluster() as cluster:
+        assert load(cluster.data_dir).fleet.page_copies == 3
+        with psycopg.connect(cluster.dsn, autocommit=True) as connection:
+            connection.execute("create table t (n int)")
+            cluster.kill("sn-1")
+            cluster.kill("sn-3")  # one node with pages is left
+            for number in range(200):
+                connection.execute("insert into t values (%s)", [number])
+            cluster.kill_region()
+        cluster.start_region()
+        with psycopg.connect(cluster.dsn) as connection:
+            assert connection.execute("select count(*) from t").fetchone() == (200,)
+        assert list(storage_nodes(cluster.data_dir)) == [(True, False)] * 6
