@@ -134,10 +134,10 @@ class Publisher:
     def durable(self, vdl: Lsn) -> None:
         """Record a new VDL, and send a batch if one is due. This runs on the commit path."""
         self._vdl = vdl
-        if not self._streams:
+        if not self._pauses or self._commit_waits():
+            self._send_batch()  # also without followers, since its pause spares wakeups
+        elif not self._streams:
             self._wal.vdl = vdl
-        elif not self._pauses or self._commit_waits():
-            self._send_batch()
 
     @property
     def replayable(self) -> Lsn:
@@ -231,7 +231,7 @@ class Publisher:
         if self._timer is not None:
             self._timer.cancel()
         self._timer, self._pauses = None, False
-        if self._closed or not self._streams:
+        if self._closed or not (self._streams or batch_bytes):
             return
         loop, self._pauses = asyncio.get_running_loop(), batch_bytes > 0
         if self._pauses:

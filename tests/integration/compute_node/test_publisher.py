@@ -288,6 +288,14 @@ async def test_a_vdl_that_is_told_only_at_the_end_of_a_pause_is_sent_then():
         await until_async(lambda: told == [True, False, True, False], "the second pause to end")
 
 
+async def test_a_writer_without_readers_pauses_too():
+    told = []
+    writer = LiveWriter(WrittenLog(), on_pause=told.append)
+    writer.commit(10)
+    assert writer.commit(10) == writer.publisher.replayable
+    await until_async(lambda: told == [True, False], "the pause to end")
+
+
 async def test_a_reader_is_awaited_until_it_counts_for_remote_apply():
     writer = LiveWriter(WrittenLog(), clock=Clock())
     joined = writer.commit(10)
