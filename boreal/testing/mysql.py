@@ -20,7 +20,7 @@ from boreal.engines.session_state import RECORD_MYSQL_LOCKS
 from boreal.errors import BadUsage
 from boreal.migration.mysql.definition_reader import Definition, DefinitionReader
 from boreal.migration.mysql.dump import identifier
-from boreal.migration.mysql.inventory import Name
+from boreal.migration.mysql.inventory import Name, has_prepared_transactions
 from boreal.migration.mysql.session import Session, SqlFailed
 from boreal.testing.template import DROP_WAIT_S, TEMPLATE
 
@@ -35,6 +35,16 @@ _SESSIONS: Final = f"""{TOOL_COMMENT} SELECT id FROM information_schema.processl
     WHERE id <> CONNECTION_ID() AND user NOT IN %s AND (db = %s OR id IN (
         SELECT processlist_id FROM performance_schema.metadata_locks
         JOIN performance_schema.threads ON thread_id = owner_thread_id WHERE object_schema = %s))"""
+_OTHER_DEFINERS: Final = " UNION ALL ".join(
+    f"SELECT 1 FROM information_schema.{table} WHERE {schema} = %s AND {condition}"
+    for table, schema, condition in (
+        ("views", "table_schema", "definer <> CURRENT_USER()"),
+        ("routines", "routine_schema", "definer <> CURRENT_USER()"),
+        ("triggers", "trigger_schema", "definer <> CURRENT_USER()"),
+        ("events", "event_schema", "TRUE"),
+    )
+)
+"""SQL that finds a database's events, and objects that keep an account from being dropped."""
 
 
 class MysqlTemplate:
@@ -81,13 +91,24 @@ class MysqlTemplate:
                 *(inserts[definition.name] if definition.kind == "TABLE" else ()),
             ):
                 self._session.run(statement)
+        self._session.rows(
+            "USE information_schema"
+        )  # or it would be ended with the copy's sessions
+
+    def isolate(self, name: str) -> bool:
+        """End the sessions of a test's database; return False if it can still affect the next
+        test.
+        """
+        if self._end_sessions(name) or has_prepared_transactions(self._session):
+            return False  # a killed session keeps its locks while it rolls back
+        return not self._session.rows(_OTHER_DEFINERS, [name] * 4)
 
     def drop(self, name: str) -> bool:
         """Drop a test's database, after ending the sessions whose transactions would block that;
         return False if a lock still does.
         """
         self._end_sessions(name)
-        self._session.rows(f"SET lock_wait_timeout = {DROP_WAIT_S}")
+        self._session.rows(f"SET lock_wait_timeout = {DROP_WAIT_S}, foreign_key_checks = OFF")
         try:
             self._session.rows(f"DROP DATABASE IF EXISTS {name}")
         except SqlFailed as error:
@@ -129,13 +150,16 @@ class MysqlTemplate:
             raise _refusal(f"the event {event} would run in the template too, and change it")
         return definitions, inserts
 
-    def _end_sessions(self, database: str) -> None:
-        for session in self._session.column(_SESSIONS, ([*INTERNAL_ACCOUNTS], database, database)):
+    def _end_sessions(self, database: str) -> bool:
+        """Kill the sessions that use a database, and return whether there were any."""
+        sessions = self._session.column(_SESSIONS, ([*INTERNAL_ACCOUNTS], database, database))
+        for session in sessions:
             try:
                 self._session.rows(f"KILL {session}")
             except SqlFailed as error:
                 if error.number != ER.NO_SUCH_THREAD:  # it has just ended
                     raise
+        return bool(sessions)
 
 
 def _filling(session: Session, table: Name) -> Iterator[bytes]:

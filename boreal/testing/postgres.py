@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from typing import Final
 
 import psycopg
@@ -24,6 +25,26 @@ _END_LOCK_HOLDERS: Final = """
     WHERE locktype = 'object' AND classid = 'pg_database'::regclass AND datid <> objid
         AND backend_type = 'client backend'
         AND objid = (SELECT oid FROM pg_database WHERE datname = %s)"""
+_END_SESSIONS: Final = """
+    SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+    WHERE datname = %s AND backend_type = 'client backend' AND pg_has_role(usesysid, 'USAGE')"""
+_END_SESSIONS_S: Final = 0.05
+"""How long to wait for ended sessions to exit, before the drop does that."""
+_POLL_S: Final = 0.001
+_AFFECTS_SERVER: Final = f"""
+    WITH used AS (
+        SELECT datname, refobjid FROM pg_shdepend JOIN pg_database AS d
+        ON dbid = d.oid OR (classid = 'pg_database'::regclass AND objid = d.oid))
+    SELECT EXISTS (SELECT refobjid FROM used WHERE datname = %(name)s
+            EXCEPT SELECT refobjid FROM used WHERE datname = '{TEMPLATE}')
+        OR EXISTS (SELECT FROM pg_stat_activity
+            WHERE datname = %(name)s AND usesysid IS NOT NULL)
+        OR EXISTS (SELECT FROM pg_prepared_xacts WHERE database = %(name)s)
+        OR EXISTS (SELECT FROM pg_replication_slots WHERE database = %(name)s)
+        OR EXISTS (SELECT subdbid FROM pg_subscription)"""  # noqa: S608
+"""SQL that tells whether a database uses roles or tablespaces that the template does not, or has
+something else that belongs to the whole server.
+"""
 
 
 class PostgresTemplate:
@@ -68,6 +89,19 @@ class PostgresTemplate:
         instead of every page.
         """
         self._execute(f"CREATE DATABASE {name} TEMPLATE {TEMPLATE} STRATEGY file_copy")
+
+    def isolate(self, name: str) -> bool:
+        """End the sessions of a test's database; return False if it can still affect the next
+        test.
+        """
+        self._connection.execute(_END_LOCK_HOLDERS, [name])
+        deadline = time.monotonic() + _END_SESSIONS_S
+        while self._connection.execute(_END_SESSIONS, [name]).rowcount:
+            if time.monotonic() > deadline:
+                return False
+            time.sleep(_POLL_S)
+        ((affects_server,),) = self._connection.execute(_AFFECTS_SERVER, {"name": name}).fetchall()
+        return not affects_server
 
     def drop(self, name: str) -> bool:
         """Drop a test's database and end its sessions; return False if it stays in use.

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import fcntl
 import inspect
-import secrets
 import traceback
+import warnings
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
@@ -30,6 +30,7 @@ from boreal.system.files import write_atomic
 from boreal.testing import entries
 from boreal.testing.aws import AwsApi
 from boreal.testing.cluster import bring_up
+from boreal.testing.databases import Databases
 from boreal.testing.requirements import Requirements
 from boreal.testing.template import TEMPLATE, Template
 from boreal.testing.workspace import Workspace
@@ -46,11 +47,10 @@ storage nodes holds that much until then.
 
 @dataclass(slots=True, kw_only=True)
 class _Server:
-    """A clone that has the template database, with a connection to it."""
+    """A clone that has the template database, and the tests' copies of it."""
 
     clone: ClusterConfig
-    template: Template
-    first_lsn: int
+    databases: Databases
     aws: AwsApi | None = None
     """The AWS API for this clone; None until a test asks for the Data API."""
 
@@ -78,7 +78,7 @@ class Run:
         workspace.
         """
         for server in self._servers.values():
-            server.template.close()
+            server.databases.close()
 
     @contextmanager
     def clone(self) -> Iterator[str]:
@@ -95,18 +95,37 @@ class Run:
 
         `key` identifies the preparation in every process, and is part of a file name.
         """
-        name = f"test_{secrets.token_hex(6)}"
-        server = self._servers.get(key) or self._start_server(key, prepare)
-        self._servers[key], is_reusable = server, False
+        name, is_reusable = self._take(prepare, key), False
+        server = self._servers[key]
         try:
-            server.template.copy(name)
             yield with_database(server.clone.dsn, name)
-            if server.template.drop(name):  # else it ends with the clone
-                is_reusable = server.template.lsn() - server.first_lsn < _CLONE_WAL_BYTES
+            try:
+                is_reusable = server.databases.give_back(name, max_wal_bytes=_CLONE_WAL_BYTES)
+            except Exception as error:  # noqa: BLE001 - each driver has its own
+                _warn("dropping a test's database", error)
         finally:
             if not is_reusable:  # also after a failure, which must not fail all later tests
-                self._servers.pop(key).template.close()
-                self._drop(server.clone)
+                self._retire(key)
+
+    def _take(self, prepare: Prepare, key: str) -> str:
+        """Return the name of an unused copy of the template, in a new clone if necessary."""
+        if key in self._servers:
+            try:
+                return self._servers[key].databases.take()
+            except Exception as error:  # noqa: BLE001 - the previous test may have caused it
+                self._retire(key)
+                _warn("making this test's database during the previous test", error)
+        self._servers[key] = self._start_server(key, prepare)
+        try:
+            return self._servers[key].databases.take()
+        except BaseException:
+            self._retire(key)
+            raise
+
+    def _retire(self, key: str) -> None:
+        server = self._servers.pop(key)
+        server.databases.close()
+        self._drop(server.clone)
 
     def aws(self, dsn: str) -> AwsApi:
         """The AWS API's endpoint, keys and ARNs for the test database `dsn`, which `database` has
@@ -139,7 +158,7 @@ class Run:
         template = _connect(clone)
         if is_cold:
             template.warm()
-        return _Server(clone=clone, template=template, first_lsn=template.lsn())
+        return _Server(clone=clone, databases=Databases(template, _connect(clone)))
 
     def _clone(self, source: str) -> ClusterConfig:
         clone = entries.create_clone(self._workspace.directory, self._fleet(), source)
@@ -188,6 +207,11 @@ class Run:
         with (self._workspace.directory / f"{name}.lock").open("w") as file:
             fcntl.flock(file, fcntl.LOCK_EX)
             yield
+
+
+def _warn(step: str, error: Exception) -> None:
+    message = f"boreal_database replaces its server, because {step} has failed: {error}"
+    warnings.warn(message, RuntimeWarning, stacklevel=1)
 
 
 def _fill_template(clone: ClusterConfig, prepare: Prepare) -> None:

@@ -29,6 +29,11 @@ class Template(Protocol):
     def copy(self, name: str) -> None:
         """Create a database with the template's contents."""
 
+    def isolate(self, name: str) -> bool:
+        """End the sessions of a test's database. Returns False if it can still affect the next
+        test until it is dropped, as when its objects keep a role from being dropped.
+        """
+
     def drop(self, name: str) -> bool:
         """Drop a test's database and end its sessions. Returns False if it cannot be dropped, as
         under a prepared transaction.

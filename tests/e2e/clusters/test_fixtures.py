@@ -19,6 +19,8 @@ from boreal.errors import BadUsage
 from boreal.operations.aws import environment
 from boreal.testing.postgres import PostgresTemplate
 from boreal.testing.requirements import Requirements
+from boreal.testing.run import Run
+from boreal.testing.workspace import Workspace
 from tests.e2e.clones import names
 from tests.support.waiting import TIMEOUT_S, until
 
@@ -167,6 +169,43 @@ def test_a_cluster_is_used_only_if_it_has_the_required_version_and_locale(cluste
         assert not Requirements(**wrong).accepts_default_fleet(cluster.config)
         with pytest.raises(BadUsage, match="but the cluster to clone"):
             Requirements(**wrong).check(cluster.config)
+
+
+def test_databases_made_and_dropped_in_the_background_leave_tests_isolated(cluster):
+    def execute(dsn, statement):
+        with psycopg.connect(dsn, autocommit=True) as connection:
+            cursor = connection.execute(statement)
+            return cursor.fetchall() if cursor.description else []
+
+    def database():
+        return run.database(lambda dsn: execute(dsn, "create table t (n int)"), "key")
+
+    options = {"data_dir": cluster.directory, "source": "", "required": Requirements()}
+    with Workspace.create() as workspace, closing(Run(workspace, **options)) as run:
+        for _ in range(2):  # the role can be dropped only after the database that has used it
+            with database() as dsn:
+                execute(dsn, "drop role if exists app; create role app; grant all on t to app")
+        with database() as dsn:
+            left_open = psycopg.connect(dsn, autocommit=True)
+            left_open.execute("insert into t values (1)")
+        with closing(left_open), pytest.raises(psycopg.OperationalError):
+            left_open.execute("select 1")
+        with database() as dsn:
+            assert execute(dsn, "table t") == []
+            copies = "select 1 from pg_database where datname like 'test\\_%'"
+            sessions = "from pg_stat_activity where usename = user and pid <> pg_backend_pid()"
+            until(
+                lambda: (
+                    execute(dsn, f"select state {sessions}") == [("idle",)] * 2
+                    and len(execute(dsn, copies)) == 2
+                )
+            )
+            execute(dsn, f"select pg_terminate_backend(pid, 9000) {sessions} and query ~ '^CREATE'")
+        with database():  # this one was ready
+            pass
+        with pytest.warns(RuntimeWarning, match="replaces its server"), database() as dsn:
+            assert execute(dsn, "table t") == []
+    assert names(cluster) == ["main"]
 
 
 def test_a_drop_ends_only_a_session_that_has_locked_the_database(cluster):

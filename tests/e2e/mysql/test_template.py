@@ -10,6 +10,7 @@ from boreal.testing.mysql import MysqlTemplate
 from boreal.testing.template import TEMPLATE
 from boreal.urls import with_database
 from tests.e2e.mysql.cluster import connect, rows
+from tests.support.waiting import until
 
 SCHEMA = (
     "set sql_mode = 'NO_AUTO_VALUE_ON_ZERO'",
@@ -101,6 +102,19 @@ def test_a_drop_ends_only_the_session_that_has_read_the_copy(cluster, template):
             rows(blocking, "commit")
 
 
+def test_a_copy_is_isolated_unless_something_in_it_affects_the_server(cluster, template):
+    prepare(cluster, template, ["create table t (n int)", "create view v as table t"])
+    template.copy("mine")
+    with closing(MysqlTemplate(cluster.dsn)) as other:
+        assert other.isolate("mine")
+        with connect(with_database(cluster.dsn, "mine")):
+            assert not other.isolate("mine")
+        until(lambda: other.isolate("mine"))
+        cluster.run("create event mine.e on schedule every 1 day do select 1")
+        assert not other.isolate("mine")
+    assert template.drop("mine")
+
+
 def test_a_drop_does_not_wait_for_a_prepared_transaction(cluster, template, monkeypatch):
     monkeypatch.setattr("boreal.testing.mysql.DROP_WAIT_S", 1)
     prepare(cluster, template, ["create table t (n int)"])
@@ -108,6 +122,7 @@ def test_a_drop_does_not_wait_for_a_prepared_transaction(cluster, template, monk
     with connect(cluster.dsn) as session:
         for step in ("xa start 'x'", "insert mine.t values (1)", "xa end 'x'", "xa prepare 'x'"):
             rows(session, step)
+    assert not template.isolate("mine")
     assert not template.drop("mine")
     cluster.run("xa rollback 'x'")
     assert template.drop("mine")
