@@ -356,11 +356,15 @@ class PageStore:
         """Put the imported page `blocks[at]` into the page buffer `run`, for each index `at` in
         `places`.
 
-        A page past the imported size, left out or damaged is skipped: the method `page` tells
-        which.
+        A page past the imported size begins as zeros, as each page of a MySQL binlog does. One that
+        is left out or damaged is skipped: the method `page` tells which.
         """
-        size = self.size(fork)
-        wanted = [at for at in places if blocks[at] < size]
+        size, wanted = self.size(fork), []
+        for at in places:
+            if blocks[at] < size:
+                wanted.append(at)
+            else:
+                run.put(at, bytes(self.page_bytes))
         if not wanted:
             return
         place_of = dict(

@@ -23,7 +23,8 @@ class InitialPages(Protocol):
         """Put the initial page `blocks[at]` into the page buffer `run`, for each index `at` in
         `places`. Both sequences are ascending.
 
-        It may skip any page, such as a damaged one: read such a page with the method `page`.
+        One that does not exist may be put as zeros. It may skip any page, such as a damaged one:
+        read such a page with the method `page`.
         """
 
 

@@ -284,7 +284,8 @@ async def test_old_format_imports_are_converted_only_with_enough_space(
     def check():
         run = StoredRun(42, pages.page_bytes)
         store.fill(run, FORK, range(42), range(42))
-        assert (run.pages[: len(content)], run.present.count(1)) == (content, 40)
+        assert (run.pages[: len(content)], run.present.count(1)) == (content, 41)
+        assert (run.page(40), run.page(41)) == (None, bytes(pages.page_bytes))
         with pytest.raises(NotMaterializable):
             store.page(PageKey(FORK, BlockNumber(40)))
 
