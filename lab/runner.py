@@ -181,6 +181,7 @@ def _run(
         on_routine, recovery = routine.judge(recovery)
         cluster_verdicts |= planned.verdicts(operations) | on_routine
         cluster_verdicts |= _application_verdicts(application, loads, faults, display, clock)
+        recovery = stored_ids.with_cause(recovery, cluster_verdicts.get(stored_ids.NAME))
         if experiment.expects(NO_FAILOVER):
             cluster_verdicts[NO_FAILOVER] = verdicts.failover_verdict(
                 first_status, deployment.status()

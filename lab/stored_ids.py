@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from boreal.errors import ProcessFailed
 from boreal.operations.stored_writes import WriteCount, await_stored, compare
 from boreal.urls import with_database
+from lab.checkers.causes import WRITES_ARE_MISCOUNTED
 from lab.checkers.expectation import acknowledged
 from lab.history import Operation
-from lab.result import Verdict, VerdictStatus
+from lab.result import Recovery, Verdict, VerdictStatus
 from lab.sessions import Session, retrying
 from lab.workloads.command import ID_VARIABLE, Command
 
@@ -78,6 +80,13 @@ def judge(counts: dict[Command, WriteCount]) -> Verdict:
         summary=str(found),
         evidence=(*found.examples, *notes),
     )
+
+
+def with_cause(recovery: Recovery | None, counted: Verdict | None) -> Recovery | None:
+    """Name missing or doubled writes as a recovery's cause, unless it has another. Pure."""
+    if recovery and not recovery.cause and counted and counted.holds is VerdictStatus.FAILED:
+        return replace(recovery, cause=WRITES_ARE_MISCOUNTED)
+    return recovery
 
 
 def _ids(operations: Sequence[Operation]) -> list[str]:

@@ -110,6 +110,17 @@ SESSIONS_STAY_ON_BLUE = Cause(
     ),
     manual="docs/connection-pools.md#sessions-stay-on-the-former-blue-cluster",
 )
+WRITES_ARE_MISCOUNTED = Cause(
+    title="a write is not stored exactly once",
+    remedy="A write that the application has acknowledged must survive a lost session, and one "
+    "whose commit got no answer may be stored already.",
+    settings=(
+        "missing: acknowledge after the commit, or queue the write and retry without a limit",
+        "stored twice: give each write a unique key, and ignore a conflict on it",
+        "only late: raise --stored-timeout",
+    ),
+    manual="docs/rehearse.md#counting-your-writes",
+)
 LOCK_IS_HELD = Cause(
     title="a lock is held for long",
     remedy="A statement that waits for a table's lock makes all later ones on that table wait too. "

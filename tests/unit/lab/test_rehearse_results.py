@@ -10,8 +10,8 @@ from xml.etree import ElementTree
 import pytest
 from click.testing import CliRunner
 
-from lab import rehearse
-from lab.checkers.causes import SESSIONS_HANG
+from lab import rehearse, stored_ids
+from lab.checkers.causes import SESSIONS_HANG, WRITES_ARE_MISCOUNTED
 from lab.history import Operation, Outcome
 from lab.rehearse_results import as_junit, conclusion, outcome_of, with_failed_warnings
 from lab.report import render
@@ -122,3 +122,17 @@ def test_the_report_has_the_remedy_the_applications_errors_and_the_terminals_cou
     assert "tcp_user_timeout=3000" in page
     assert "<td>2</td><td>12:01 ERROR pid 7: &lt;b&gt;gone" in page
     assert "<dt>failed</dt><dd>1</dd>" in page
+
+
+@pytest.mark.parametrize(
+    ("counted", "known", "cause"),
+    [
+        (FAILED, None, WRITES_ARE_MISCOUNTED),
+        (FAILED, SESSIONS_HANG, SESSIONS_HANG),
+        (PASSED, None, None),
+        (VOID, None, None),
+    ],
+)
+def test_missing_or_doubled_writes_are_the_cause_unless_another_is_known(counted, known, cause):
+    verdict = Verdict(expectation=stored_ids.NAME, holds=counted, summary="")
+    assert stored_ids.with_cause(Recovery(cause=known), verdict).cause == cause
