@@ -294,8 +294,8 @@ def _warnings(
     elif seen.symptoms and seen.symptoms.stale_sessions:
         yield (
             f"sessions to the writer endpoint that are still open on a reader: "
-            f"{seen.symptoms.stale_sessions}. A write through one fails; make sure that the "
-            "command writes"
+            f"{seen.symptoms.stale_sessions}. A write through one fails; have the application "
+            "refuse a reader when it connects, or limit the lifetime of connections"
         )
     late = seen.since(timing.last_fault_s + timing.within_s / 2)
     if held := max((each.symptoms.held_silent_sessions for each in late), default=0):

@@ -193,7 +193,7 @@ def test_checks_that_succeed_while_the_writes_do_not_fail(seen, cause):
 @pytest.mark.parametrize(
     ("seen", "warning"),
     [
-        (_seen(stale=2), "make sure that the command writes"),
+        (_seen(stale=2), "refuse a reader when it connects"),
         (_seen(silent=2, held=1), "allowed time: 1"),
         (_seen(silent=2, held=1), "does not close an idle one, so also add a check that uses it"),
         (_seen(commits=lambda at_s: at_s), "committed only 11 transactions"),
