@@ -73,6 +73,7 @@ def test_a_switchover_within_a_test():
         careful, naive = (pooled_server.Pool(rehearsal.dsn, careful=it) for it in (True, False))
         assert rehearsal.assert_recovers(careful.write, rehearsal.switch_over, within_s=120) > 0
         with pytest.raises(AssertionError, match="read-only transaction"):
-            rehearsal.assert_recovers(naive.write, rehearsal.switch_over, within_s=20)
+            # The time includes the making of the former blue: about 20 s on a busy machine.
+            rehearsal.assert_recovers(naive.write, rehearsal.switch_over, within_s=60)
         careful.close()
         naive.close()
