@@ -125,3 +125,16 @@ def test_a_small_cache_changes_no_answer() -> None:
         cluster.boreal("kill", "db-1")
         for query in _LASTING:
             assert cluster.query(query) == stock.run(query)
+
+
+def test_a_fast_load_keeps_the_cache_under_twice_its_limit() -> None:
+    with local_cluster(f"--cache-size={BOUND // MB}MB", "--setting=shared_buffers=16MB") as cluster:
+        cluster.query("CREATE TABLE thin (filler text) WITH (fillfactor = 10)")
+        sizes = []
+        with cluster.connect() as session:
+            for _ in range(100):  # 3 MiB each
+                session.execute(
+                    "INSERT INTO thin SELECT repeat('x', 400) FROM generate_series(1, 384)"
+                )
+                sizes.append(local_bytes(cluster))
+        assert max(sizes) < 2 * BOUND

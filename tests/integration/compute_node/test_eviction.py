@@ -172,9 +172,10 @@ async def test_backpressure_lasts_only_while_eviction_can_catch_up(pgdata, name,
     with closing(InvalidationCounter(pgdata / "pages", Account.current())) as invalidations:
         bounded = BoundedCache(RelationFiles(pgdata), invalidations, 4 * MB)
         await bounded.shrink(Reader())
-        assert invalidations.eviction_lags == lags
+        assert invalidations.growth_limit == (1 if lags else None)
         await bounded.shrink(Reader())
-        assert not invalidations.eviction_lags
+        limit = invalidations.growth_limit
+        assert 16 * MB <= limit <= 17 * MB if lags else limit is None
 
 
 # --- waiting until all is in the WAL --------------------------------------------------------------

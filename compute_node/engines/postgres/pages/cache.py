@@ -39,7 +39,9 @@ it replays the record, and misses the block like any other process.
 
 The limit is soft: pages arrive between rounds, and dirty or possibly uncommitted ones stay. Victims
 are chosen by a clock hand over all files, not by use, because pages in use are in shared buffers.
-A bulk load can outrun eviction. It gets backpressure, but only while there is enough to evict.
+A bulk load can outrun eviction. So each round tells the shim how much the files may still grow, and
+the shim delays any further growth, however long the round takes. That backpressure is lifted while
+there is too little to evict.
 """
 
 from __future__ import annotations
@@ -311,28 +313,30 @@ class BoundedCache:
 
     async def shrink(self, role: Role) -> None:
         """Run one round of eviction."""
-        began = time.monotonic()
+        began, grown_bytes = time.monotonic(), self._invalidations.grown_bytes
         room = self._limit_bytes - await in_thread(self._files.local_bytes)
         least_s = max(_MIN_CHECK_S, _CHECK_DUTY_RATIO * (time.monotonic() - began))
         self.pause_s = min(max(least_s, room / _FASTEST_GROWTH_BYTES_PER_S), _MAX_CHECK_S)
         self.is_over = room < 0
-        if not (lags := -room > max(_LAG_SHARE * self._limit_bytes, _MIN_LAG_BYTES)):
-            self.end_backpressure()
+        allowed_bytes = room + max(int(_LAG_SHARE * self._limit_bytes), _MIN_LAG_BYTES)
+        if allowed_bytes > 0:
+            self._invalidations.growth_limit = grown_bytes + allowed_bytes
         if room > self._limit_bytes // 2:
             return
         horizon = await role.horizon()  # also below the limit, to learn when transactions begin
         if self.is_over:
             wanted = min(int((1 - _LOW_WATER) * self._limit_bytes) - room, _ROUND_BYTES)
             chosen = await in_thread(self._files.choose, wanted, horizon)
-            can_catch_up = 2 * sum(each.length for each in chosen) > wanted
-            self._invalidations.eviction_lags = lags and can_catch_up
+            if allowed_bytes <= 0:
+                can_catch_up = 2 * sum(each.length for each in chosen) > wanted
+                self._invalidations.growth_limit = grown_bytes if can_catch_up else None
             freed = await self._evict(chosen, role)
             self.evicted_bytes += freed
             self.pause_s = 0 if freed else max(self.pause_s, _BLOCKED_PAUSE_S)
 
     def end_backpressure(self) -> None:
-        """Stop delaying PostgreSQL's writes. Call it when no round of eviction follows at once."""
-        self._invalidations.eviction_lags = False
+        """Let the files grow freely. Call it when their growth would start no round of eviction."""
+        self._invalidations.growth_limit = None
 
     async def _evict(self, chosen: list[_Candidate], role: Role) -> int:
         horizon = await role.horizon()  # a transaction may have begun while they were read
@@ -411,7 +415,9 @@ class Evictor:
                         await cache.shrink(self)
                         checked_ns = written_ns
                     else:
-                        cache.end_backpressure()
+                        if not serves:
+                            cache.end_backpressure()
+                            checked_ns = -1
                         await self._disconnect()
                         await asyncio.sleep(_MIN_CHECK_S)
                 except StaleEpoch:

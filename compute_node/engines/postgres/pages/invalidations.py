@@ -3,7 +3,7 @@
 It lives in a file that the agent and all PostgreSQL processes map (shim/invalidation.h):
 - Evictions are counted by the agent, before it punches the first hole. The count is odd meanwhile.
 - Truncations and unlinks are counted by the shim, before PostgreSQL can reuse a block.
-- A generation for each slot of `shared_prefetch_cache` follows, and the flag for backpressure.
+- A generation for each slot of `shared_prefetch_cache` follows, and two words for backpressure.
 
 A prefetcher reads the sum of both counts before its request, and discards the pages if the sum has
 changed when they are needed. Both only grow, so the sum changes whenever one does.
@@ -23,8 +23,9 @@ from boreal.system.shared_memory import words_of
 _SUFFIX = ".losses"
 _EVICTIONS, _TRUNCATIONS, _GENERATIONS = 0, 1, 2
 CACHE_SLOTS = 8
-_EVICTION_LAGS = _GENERATIONS + CACHE_SLOTS
-_BYTES = (_EVICTION_LAGS + 1) * 8
+_GROWN_BYTES = _GENERATIONS + CACHE_SLOTS
+_GROWTH_LIMIT = _GROWN_BYTES + 1
+_BYTES = (_GROWTH_LIMIT + 1) * 8
 
 
 def ended_evicting(socket: Path) -> bool:
@@ -53,7 +54,7 @@ class InvalidationCounter:
         if not is_new:
             # Move to a new even number, which invalidates everything fetched before.
             self._words[_EVICTIONS] += 2 + self._words[_EVICTIONS] % 2
-            self.eviction_lags = False
+            self.growth_limit = None
 
     def count(self) -> int:
         """Return the invalidation count: the sum of the eviction and truncation counts."""
@@ -69,15 +70,20 @@ class InvalidationCounter:
             self._words[_EVICTIONS] += 1
 
     @property
-    def eviction_lags(self) -> bool:
-        """Whether eviction is behind, so that the shim delays writes and does not cache fetched
-        pages.
-        """
-        return bool(self._words[_EVICTION_LAGS])
+    def grown_bytes(self) -> int:
+        """A counter of the bytes that the shim has added to the relation files."""
+        return self._words[_GROWN_BYTES]
 
-    @eviction_lags.setter
-    def eviction_lags(self, lags: bool) -> None:
-        self._words[_EVICTION_LAGS] = lags
+    @property
+    def growth_limit(self) -> int | None:
+        """The value of `grown_bytes` above which the shim delays the writes that add blocks, and
+        does not cache fetched pages. None for no limit.
+        """
+        return self._words[_GROWTH_LIMIT] or None
+
+    @growth_limit.setter
+    def growth_limit(self, grown_bytes: int | None) -> None:
+        self._words[_GROWTH_LIMIT] = 0 if grown_bytes is None else max(grown_bytes, 1)
 
     def next_generation(self, slot: int) -> None:
         """Announce a new file in this slot of the shared prefetch cache."""

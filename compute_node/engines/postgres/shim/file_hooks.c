@@ -184,6 +184,8 @@ pwritev(int fd, const struct iovec *parts, int count, off_t offset)
 
 	if (!relation_of(fd) || are_zeros(parts, count))
 	{
+		for (const struct iovec *part = parts; relation_of(fd) && part < parts + count; part++)
+			before_growth(part->iov_len);
 		total = NEXT(pwritev)(fd, parts, count, offset);
 		if (relation_of(fd))
 			boreal_note_file_change();
@@ -205,10 +207,13 @@ pwritev(int fd, const struct iovec *parts, int count, off_t offset)
 EXPORT int
 posix_fallocate(int fd, off_t offset, off_t length)
 {
-	const int error = NEXT(posix_fallocate)(fd, offset, length);
+	int error;
 
-	if (relation_of(fd))
-		boreal_note_file_change();
+	if (!relation_of(fd))
+		return NEXT(posix_fallocate)(fd, offset, length);
+	before_growth((size_t) length);
+	error = NEXT(posix_fallocate)(fd, offset, length);
+	boreal_note_file_change();
 	return error;
 }
 

@@ -14,7 +14,8 @@ extern struct invalidations
 	uint64_t evictions;	  /* raised by the agent; odd while it punches holes */
 	uint64_t truncations; /* raised by the shim after each truncation and unlink */
 	uint64_t cache_generations[SHARED_CACHE_SLOTS]; /* see shared_prefetch_cache.c */
-	uint64_t eviction_lags; /* set by the agent: the files grow faster than it evicts */
+	uint64_t grown_bytes;  /* raised by the shim for each block that it adds to the files */
+	uint64_t growth_limit; /* set by the agent: backpressure begins above it; 0 for never */
 } *invalidations;
 
 /* The state that a page request is based on. */

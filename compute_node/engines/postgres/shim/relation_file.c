@@ -130,10 +130,30 @@ is_shared_buffer(const void *address)
 	return (uintptr_t) address - (uintptr_t) *pg.BufferBlocks < (uintptr_t) *pg.NBuffers * BLCKSZ;
 }
 
+/* Whether the files have grown by more than the agent allowed when it last measured them. */
 static bool
 eviction_lags(void)
 {
-	return eviction_enabled && __atomic_load_n(&invalidations->eviction_lags, __ATOMIC_RELAXED);
+	const uint64_t limit =
+		eviction_enabled ? __atomic_load_n(&invalidations->growth_limit, __ATOMIC_RELAXED) : 0;
+
+	return limit && __atomic_load_n(&invalidations->grown_bytes, __ATOMIC_RELAXED) > limit;
+}
+
+static void
+count_growth(size_t length)
+{
+	if (eviction_enabled)
+		__atomic_fetch_add(&invalidations->grown_bytes, length, __ATOMIC_RELAXED);
+}
+
+/* Backpressure acts like a slow disk, and ends: eviction may need a lock that the caller holds. */
+void
+before_growth(size_t length)
+{
+	count_growth(length);
+	for (size_t done = 0; done < length && eviction_lags(); done += BLCKSZ)
+		usleep(BACKPRESSURE_US);
 }
 
 static bool
@@ -154,6 +174,7 @@ cache_page(int fd, const struct page_tag *tag, const char *page, off_t offset)
 {
 	ssize_t written;
 
+	count_growth(BLCKSZ);
 	advance_max_lsn_to(last_written_lsn(tag));
 	written = counted_write(fd, page, BLCKSZ, offset);
 	note_file_write(tag);
@@ -243,11 +264,13 @@ relation_read(int fd, void *buffer, size_t length, off_t offset)
 ssize_t
 relation_write(int fd, const void *buffer, size_t length, off_t offset)
 {
+	const int error = errno;
 	ssize_t written;
 
-	/* Backpressure. It acts like a slow disk: eviction may need a lock that the caller holds. */
-	if (eviction_lags())
-		usleep(BACKPRESSURE_US);
+	/* PostgreSQL gives every write its offset, so this may move the file's position. */
+	if (eviction_enabled && lseek(fd, offset, SEEK_DATA) != offset)
+		before_growth(length);
+	errno = error; /* PostgreSQL takes a short write without one for ENOSPC */
 	if (eviction_enabled && !lock_range(fd, F_WRLCK, offset, length))
 		return -1;
 	advance_max_lsn();

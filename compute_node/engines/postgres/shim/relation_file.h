@@ -38,6 +38,9 @@ const struct relation_file *relation_of(int fd);
 ssize_t relation_read(int fd, void *buffer, size_t length, off_t offset);
 ssize_t relation_write(int fd, const void *buffer, size_t length, off_t offset);
 
+/* Call before a relation file gets `length` more bytes on disk. It waits while eviction lags. */
+void before_growth(size_t length);
+
 /* Hints that the block at `offset` will be read; false if it is not missing. */
 bool relation_prefetch(int fd, off_t offset);
 
