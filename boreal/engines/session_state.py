@@ -14,23 +14,19 @@ RowsOf = Callable[[str], Iterable[Sequence[Any]]]
 
 CHANNEL, ADVISORY_LOCK, USER_LOCK = "LISTEN", "advisory lock", "GET_LOCK"
 
-RECORD_MYSQL_LOCKS: Final = tuple(
+_RECORD_MYSQL_LOCKS: Final = tuple(
     f"{TOOL_COMMENT} UPDATE performance_schema.{table} SET enabled = 'YES' WHERE name = '{name}'"  # noqa: S608
     for table, name in (
         ("setup_instruments", "wait/lock/metadata/sql/mdl"),
         ("setup_consumers", "global_instrumentation"),
     )
 )
-"""The statements that make the Performance Schema record metadata locks, until the next start.
-
-Nothing else lists those locks; the ones from before stay unknown.
-"""
 _POSTGRES: Final = """select concat(pid, ' ', backend_start), query, array(
         select case objsubid when 1 then (classid::int8 << 32 | objid::int8)::text
             else concat(classid::int4, ', ', objid::int4) end
         from pg_locks l where l.pid = a.pid and locktype = 'advisory' and granted)
     from pg_stat_activity a
-    where backend_type = 'client backend' and pid <> pg_backend_pid() and not pg_is_in_recovery()"""
+    where backend_type = 'client backend' and not pg_is_in_recovery()"""
 _LISTEN: Final = re.compile(r'(?:^|;|\*/)\s*listen\s+(?:"([^"]+)"|([\w$]+))', re.IGNORECASE)
 _MYSQL_SESSIONS: Final = """select id, concat(id, ' ', host) from information_schema.processlist
     where not @@innodb_read_only"""
@@ -46,10 +42,24 @@ class Holding(NamedTuple):
     name: str
 
 
+def record_mysql_locks(rows_of: RowsOf) -> bool:
+    """Make the Performance Schema record metadata locks until the server's next start, and return
+    whether the server is a writer.
+
+    Nothing else lists those locks; the ones from before stay unknown.
+    """
+    for statement in _RECORD_MYSQL_LOCKS:
+        rows_of(statement)
+    ((is_reader,),) = rows_of("select @@innodb_read_only")
+    return not is_reader
+
+
 def read_session_state(
     engine: str, rows_of: RowsOf, known: Collection[str]
 ) -> tuple[set[str], set[Holding]]:
-    """Return a server's client sessions, and their channels and locks; none if it is a reader.
+    """Return a writer's client sessions, with this one, and their channels and locks.
+
+    A reader has none.
 
     PostgreSQL does not list other sessions' channels, so one shows only while its `LISTEN` is the
     session's last statement. MySQL is also asked for the `known` locks by name, because it may not

@@ -50,6 +50,8 @@ class Sample:
     """The cluster's counters at one time, summed over its instances. They only grow."""
 
     at_s: float
+    took_s: float = 0.0
+    """How long it took to read the instances, from `at_s` on."""
     commits: int
     """The number of clients' transactions that wrote and committed."""
     refusals: int

@@ -11,13 +11,14 @@ from dataclasses import dataclass
 from typing import Final
 
 from boreal.engines import MYSQL
-from boreal.engines.session_state import RECORD_MYSQL_LOCKS, Holding, RowsOf, read_session_state
+from boreal.engines.session_state import Holding, RowsOf, read_session_state, record_mysql_locks
 from boreal.engines.write_counters import read_write_counters, read_written_rows
+from boreal.errors import NotNow
 from boreal.recovery import session_state
 from boreal.recovery.evidence import Sample, Symptoms
 
 _INTERVAL_S: Final = 0.5
-_BASELINE_TIMEOUT_S: Final = 15.0
+_BASELINE_TIMEOUT_S: Final = 60.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,11 +34,18 @@ class Instances:
     """What `connect` and its statements raise."""
 
     def record_locks(self) -> None:
-        """Have MySQL list the locks that are taken from now on."""
-        for dsn in self.dsns().values() if self.engine == MYSQL else ():
-            with suppress(*self.errors), self.connect(dsn) as rows_of:  # a sample reports it
-                for statement in RECORD_MYSQL_LOCKS:
-                    rows_of(statement)
+        """Have MySQL list the locks that are taken from now on. Raises NotNow."""
+        deadline_s = time.monotonic() + _BASELINE_TIMEOUT_S
+        while self.engine == MYSQL and not sum(map(self._record_locks_on, self.dsns().values())):
+            _pause(deadline_s)
+
+    def _record_locks_on(self, dsn: str) -> bool:
+        """Return whether the instance is the writer, and now records its locks."""
+        try:
+            with self.connect(dsn) as rows_of:
+                return record_mysql_locks(rows_of)
+        except self.errors:
+            return False
 
 
 class Sampler:
@@ -96,22 +104,19 @@ class Sampler:
             yield
 
     def await_baseline(self) -> None:
-        """Wait until the samples show which channels and locks last, if there are any."""
+        """Wait until the samples show which channels and locks last. Raises NotNow."""
         deadline_s = time.monotonic() + _BASELINE_TIMEOUT_S
-        while (
-            (samples := self.samples)
-            and samples[0].holdings & samples[-1].holdings
-            and samples[-1].at_s - samples[0].at_s < session_state.LASTING_S
-            and time.monotonic() < deadline_s
-        ):
-            time.sleep(_INTERVAL_S / 5)
+        while self._samples and not session_state.is_complete(session_state.baseline(self.samples)):
+            _pause(deadline_s)
 
     def take(self) -> None:
         """Read every instance, and append a sample. Only one thread may call this at a time."""
         if not (symptoms := self._symptoms()):
             return
         aws_statements, at_s = self._aws_statements(), self._clock()
-        known = {each.name for first in self._samples[:1] for each in first.holdings}
+        known = {
+            each.name for x in session_state.baseline(self._samples)[:1] for each in x.holdings
+        }
         sessions, holdings, errors = set[str](), set[Holding](), {}
         for name, dsn in self._instances.dsns().items():
             try:
@@ -129,6 +134,7 @@ class Sampler:
         self._samples.append(
             Sample(
                 at_s=at_s,
+                took_s=self._clock() - at_s,
                 commits=commits,
                 refusals=refusals,
                 rows=rows,
@@ -160,3 +166,13 @@ class Sampler:
         if name in self._sessions:
             with suppress(*self._instances.errors):  # it is broken already
                 self._sessions.pop(name)[0].close()
+
+
+def _pause(deadline_s: float) -> None:
+    """Wait before the writer is asked again. Raises NotNow after the deadline."""
+    if time.monotonic() > deadline_s:
+        raise NotNow(
+            f"the writer's sessions could not be read for {_BASELINE_TIMEOUT_S:g} s before the "
+            "fault; see `boreal status`, or try again when the machine is less busy"
+        )
+    time.sleep(_INTERVAL_S / 5)

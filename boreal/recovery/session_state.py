@@ -5,6 +5,7 @@ No check fails for those: a cache goes stale, or no worker is the leader.
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Sequence
 from typing import Final
@@ -19,21 +20,42 @@ A shorter one belongs to a request or a job.
 """
 
 
+def baseline(samples: Sequence[Sample], fault_s: float = math.inf) -> list[Sample]:
+    """Return the samples that show the writer's sessions as they were before `fault_s`.
+
+    On a busy machine a sample can miss the writer, or end after the fault. It has no holdings then,
+    which does not mean that a session gave them up.
+    """
+    return [
+        sample
+        for sample in samples
+        if sample.at_s + sample.took_s <= fault_s and (sample.sessions or not sample.unreachable)
+    ]
+
+
+def is_complete(before: Sequence[Sample]) -> bool:
+    """Whether a `baseline` is long enough to tell which channels and locks last."""
+    return bool(before) and (
+        not before[0].holdings & before[-1].holdings
+        or before[-1].at_s - before[0].at_s >= LASTING_S
+    )
+
+
 def find_lost(samples: Sequence[Sample], fault_s: float) -> list[str]:
     """Name each lasting channel or lock from before `fault_s` that no session has taken again.
 
     Any session may take it, and need not keep it. A new name of the same kind also counts, since a
     name can be made for each connection, and only a session's last `LISTEN` shows.
     """
-    before = [sample for sample in samples if sample.at_s <= fault_s]
+    before = baseline(samples, fault_s)
     if not before or before[-1].at_s - before[0].at_s < LASTING_S:
         return []
     lasting = frozenset.intersection(*(sample.holdings for sample in before))
-    earlier = _all_of(before)
-    lost = Counter(_what(each) for each in lasting if each.session not in samples[-1].sessions)
+    earlier, last = _all_of(before), baseline(samples)[-1]
+    lost = Counter(_what(each) for each in lasting if each.session not in last.sessions)
     lost -= Counter(map(_what, _all_of(samples) - earlier))
     known = set(map(_what, earlier))
-    renamed = Counter(each.kind for each in samples[-1].holdings if _what(each) not in known)
+    renamed = Counter(each.kind for each in last.holdings if _what(each) not in known)
     names = []
     for kind, name in sorted(lost.elements()):
         renamed[kind] -= 1

@@ -16,7 +16,7 @@ from pymysql.constants import ER
 
 from boreal.engines.mysql.privileges import INTERNAL_ACCOUNTS
 from boreal.engines.mysql.tool_comment import TOOL_COMMENT
-from boreal.engines.session_state import RECORD_MYSQL_LOCKS
+from boreal.engines.session_state import record_mysql_locks
 from boreal.errors import BadUsage
 from boreal.migration.mysql.definition_reader import Definition, DefinitionReader
 from boreal.migration.mysql.dump import identifier
@@ -55,8 +55,7 @@ class MysqlTemplate:
     def __init__(self, dsn: str) -> None:
         self._url = urlsplit(dsn)
         self._session = self._connect()
-        for statement in RECORD_MYSQL_LOCKS:  # they show which tables a transaction has read
-            self._session.rows(statement)
+        record_mysql_locks(self._session.rows)  # they show which tables a transaction has read
 
     def create(self) -> None:
         """Create the template database, empty."""

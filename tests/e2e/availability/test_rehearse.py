@@ -16,7 +16,6 @@ import psycopg
 import pytest
 
 from boreal.local import aws
-from boreal.local.ports import free_ports
 from boreal.testing import Cluster
 from lab.scenarios import SCENARIOS
 from tests.released.json_fields import check_fields
@@ -24,6 +23,7 @@ from tests.support.aws_account import Account
 from tests.support.command import BOREAL
 from tests.support.lab import pooled_server
 from tests.support.lab.processes import is_running
+from tests.support.lab.rehearsals import application_port
 from tests.support.services import needs
 from tests.support.waiting import TIMEOUT_S, until
 
@@ -31,7 +31,7 @@ READERS = 1
 
 
 def _rehearse(directory, pool, *options):
-    (port,) = free_ports(1)
+    port = application_port()
     check = f"--check=curl -fsS --noproxy '*' 127.0.0.1:{port}"
     server = (sys.executable, pooled_server.__file__, str(port), pool)
     return [BOREAL, "rehearse", check, f"--report-dir={directory}", *options, "--", *server]

@@ -10,11 +10,11 @@ import sys
 
 import pytest
 
-from boreal.local.ports import free_ports
 from boreal.testing import Cluster
 from tests.e2e.local import local_cluster
 from tests.support.command import BOREAL
 from tests.support.lab import changed_server, pooled_server
+from tests.support.lab.rehearsals import application_port
 from tests.support.services import needs
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900), needs("curl")]
@@ -29,7 +29,7 @@ def fleet(request):
 
 
 def _outcome(fleet, directory, scenario, kind, *options):
-    (port,) = free_ports(1)
+    port = application_port()
     check = f"--check=curl -fsS --noproxy '*' 127.0.0.1:{port}/$BOREAL_CHECK_ID"
     place = (f"--data-dir={fleet.directory}", f"--report-dir={directory / kind}")
     options += (

@@ -16,12 +16,12 @@ import sqlalchemy
 
 from boreal.errors import BadUsage
 from boreal.local import aws, cluster
-from boreal.local.ports import free_ports
 from boreal.testing import Cluster
 from lab.sessions import SqlError, retrying
 from tests.support.aws_account import Account
 from tests.support.command import BOREAL
 from tests.support.lab import login_server
+from tests.support.lab.rehearsals import application_port
 from tests.support.proxies import running_proxy
 from tests.support.services import needs
 from tests.support.waiting import TIMEOUT_S, until
@@ -79,7 +79,7 @@ def shop(request):
 
 def _rehearse(shop, directory, scenarios, within_s, *arguments):
     """Return the outcomes of `login_server` with these arguments."""
-    (port,) = free_ports(1)
+    port = application_port()
     command = (
         *(BOREAL, "rehearse", f"--data-dir={shop.fleet.data_dir}", f"--cluster={_NAME}"),
         f"--check=curl -fsS --noproxy '*' 127.0.0.1:{port}/$BOREAL_CHECK_ID",

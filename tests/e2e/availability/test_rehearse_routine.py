@@ -13,11 +13,11 @@ import pytest
 
 from boreal.client.capacity import RESUME_S
 from boreal.errors import NotNow
-from boreal.local.ports import free_ports
 from boreal.testing import Cluster
 from lab.sessions import SqlError, connect, retrying
 from tests.support.command import BOREAL
 from tests.support.lab import routine_server
+from tests.support.lab.rehearsals import application_port
 from tests.support.services import needs
 from tests.support.waiting import TIMEOUT_S, until
 
@@ -32,7 +32,7 @@ def fleet(request):
 
 def _rehearse(fleet, directory, scenario, kind):
     """Return the verdict on `routine_server`, its cause's title, and the whole outcome."""
-    (port,) = free_ports(1)
+    port = application_port()
     command = (
         *(BOREAL, "rehearse", f"--data-dir={fleet.data_dir}", f"--scenario={scenario}", "--json"),
         f"--check=curl -fsS --noproxy '*' 127.0.0.1:{port}/$BOREAL_CHECK_ID",

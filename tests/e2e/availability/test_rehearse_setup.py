@@ -10,9 +10,9 @@ import sys
 
 import pytest
 
-from boreal.local.ports import free_ports
 from tests.support.command import BOREAL
 from tests.support.lab import orders_server, shop_stack
+from tests.support.lab.rehearsals import application_port
 from tests.support.services import needs
 from tests.support.waiting import TIMEOUT_S
 
@@ -28,7 +28,7 @@ pytestmark = [
 
 
 def _rehearse(directory, source, setups, *scenarios):
-    (port,) = free_ports(1)
+    port = application_port()
     command = (
         *(BOREAL, "rehearse", "--json", f"--report-dir={directory}", "--rate=5", "--within=2min"),
         f"--check=curl -fsS --noproxy '*' 127.0.0.1:{port}/$BOREAL_CHECK_ID",
@@ -55,7 +55,7 @@ def test_an_application_finds_the_created_cluster_in_its_secret(tmp_path, engine
 
 
 def test_an_application_goes_through_the_proxy(tmp_path, engine):
-    (port,) = free_ports(1)
+    port = application_port()
     setups = (f"{STACK} create {engine} 2", f"{STACK} store && {STACK} proxy {engine} {port}")
     found = _rehearse(tmp_path, "url", (*setups, MIGRATE), "failover")["failover"]
     assert found["holds"] == "passed", found

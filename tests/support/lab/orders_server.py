@@ -35,8 +35,8 @@ _PING = {"postgres": "listen changes", "mysql": "select @@innodb_read_only"}
 """Statements that fail, or return 1, on a reader."""
 
 
-def _run(session, *statements):
-    session.deadline_s = time.monotonic() + _TIMEOUT_S
+def _run(session, *statements, timeout_s=_TIMEOUT_S):
+    session.deadline_s = time.monotonic() + timeout_s
     return [session.run(each) for each in statements][-1]
 
 
@@ -65,7 +65,7 @@ def _lead(kind, is_leader):
     while True:
         with suppress(SqlError), closing(_connect()) as held:
             _run(held, _LOCK[held.ENGINE])
-            while _run(held, _PING[held.ENGINE]) in ([], [(0,)]):
+            while _run(held, _PING[held.ENGINE], timeout_s=60) in ([], [(0,)]):
                 is_leader.set()
                 time.sleep(0.5)
         if kind == "locks-once" and is_leader.is_set():

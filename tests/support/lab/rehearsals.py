@@ -2,10 +2,10 @@
 
 import json
 import shlex
+import socket
 import subprocess
 import sys
 
-from boreal.local.ports import free_ports
 from tests.support.command import BOREAL
 from tests.support.lab import orders_server
 from tests.support.waiting import TIMEOUT_S
@@ -13,11 +13,17 @@ from tests.support.waiting import TIMEOUT_S
 COUNTED = "--stored-ids=select id from orders"
 
 
+def application_port():
+    """Return a free port outside the range from which a rehearsal takes its own."""
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        return probe.getsockname()[1]
+
+
 def rehearsing(cluster, report_dir):
     """Return a function that takes a scenario, and a shell command with `APP KIND` for each
     process. That returns the exit code and the last outcome.
     """
-    (port,) = free_ports(1)
+    port = application_port()
     program = shlex.join((sys.executable, orders_server.__file__, str(port)))
     ordering = f"curl -fsS --noproxy '*' 127.0.0.1:{port}/$BOREAL_CHECK_ID"
 

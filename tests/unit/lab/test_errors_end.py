@@ -261,6 +261,22 @@ def test_a_channel_or_lock_must_come_back(lives, survivors, is_lost):
     assert _can_end_early(_history(), [], seen) is not is_lost
 
 
+@pytest.mark.parametrize("flaw", [{"unreachable": frozenset({"db-1"})}, {"took_s": 5.0}])
+@pytest.mark.parametrize("index", [0, 1, 2])
+def test_a_sample_that_missed_the_writer_hides_no_lost_lock(flaw, index):
+    seen = _seen(holdings=_held(("a", "jobs", 0, 2)))
+    samples = list(seen.samples)
+    samples[index] = replace(samples[index], sessions=frozenset(), holdings=frozenset(), **flaw)
+    _, recovery = _judge(_history(), replace(seen, samples=samples))
+    assert recovery.cause == SESSION_STATE_IS_LOST
+
+
+def test_a_sample_that_missed_the_writer_loses_no_lock():
+    seen = _seen(holdings=_held(("a", "jobs", 0, 16)))
+    missed = replace(seen.samples[-1], unreachable=frozenset({"db-1"}))
+    assert _judge(_history(), replace(seen, samples=[*seen.samples[:-1], missed]))[1].cause is None
+
+
 def test_a_run_ends_early_only_after_a_clear_recovery():
     history, is_clear = _history(until_s=10), _can_end_early
     assert is_clear(history, [9.9], _seen())
