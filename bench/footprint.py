@@ -138,8 +138,8 @@ def _life_of_a_fleet(engine: str, seconds: Seconds) -> None:
 
 
 def _databases_of_tests(engine: str, directory: Path, tests: int, seconds: Seconds) -> int:
-    """Time the creation of per-test databases on Boreal and on stock; return the peak disk
-    usage.
+    """Time the creation of per-test databases on Boreal and on stock; return the disk usage
+    at the end.
     """
     connect = MysqlTemplate if engine == MYSQL else PostgresTemplate
     with _stock(engine, directory, defaultdict(list)) as dsn, closing(connect(dsn)) as template:
@@ -151,7 +151,7 @@ def _databases_of_tests(engine: str, directory: Path, tests: int, seconds: Secon
                 template.copy("test")
                 _test(with_database(dsn, "test"))
                 template.drop("test")
-    most_bytes, spent_s = 0, 0.0
+    spent_s = 0.0
     with (
         Cluster(engine=engine) as fleet,
         Workspace.create() as workspace,
@@ -162,9 +162,9 @@ def _databases_of_tests(engine: str, directory: Path, tests: int, seconds: Secon
             with run.database(_migrate, "bench") as dsn:
                 _test(dsn)
             spent_s += time.monotonic() - began if number else 0  # the first one prepares
-            most_bytes = max(most_bytes, stored_bytes(fleet.data_dir))
+        end_bytes = stored_bytes(fleet.data_dir)
     seconds["a test's database"].append(spent_s / tests)
-    return most_bytes
+    return end_bytes
 
 
 def _cpu_s(fleet: Path) -> float:
@@ -216,9 +216,9 @@ def _measure(
     if tests:
         log(f"{engine}: {tests} tests")
         seconds = defaultdict(list)
-        most_bytes = _databases_of_tests(engine, directory, tests, seconds)
+        end_bytes = _databases_of_tests(engine, directory, tests, seconds)
         yield from _medians(seconds, _STOCK_TEST)
-        yield f"disk, the most during {tests} tests", f"{most_bytes / 2**20:.0f} MiB"
+        yield f"disk after {tests} tests", f"{end_bytes / 2**20:.0f} MiB"
     if idle_s:
         log(f"{engine}: doing nothing")
         yield from _idle_cost(engine, idle_s)

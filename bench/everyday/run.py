@@ -98,19 +98,25 @@ def _prepared(jobs: Sequence[Job], chosen: set[str], servers: Sequence[Server]) 
 
 
 def _time(job: Job, servers: Sequence[Server], rounds: int) -> list[Timing]:
-    """Run a job on each server in turn, `rounds` times, and wait until both are idle again."""
+    """Run a job on each server in turn, `rounds` times. Each round begins on an idle machine."""
+
+    def await_idle() -> None:
+        accounting.await_idle(
+            lambda: [tree for server in servers for tree in server.trees()],
+            cores=_IDLE_CORES,
+            timeout_s=_SETTLE_S,
+        )
+
+    await_idle()
     before = [accounting.usages(server.trees()) for server in servers]
     rounds_s: list[list[float]] = [[] for _ in servers]
     for _ in range(rounds):
-        for server, times_s in zip(servers, rounds_s, strict=True):
+        # Stock first, since Boreal's deferred work would slow it down.
+        for server, times_s in zip(servers[::-1], rounds_s[::-1], strict=True):
             began = time.monotonic()
             server.run(job.scripts, job.program)
             times_s.append(time.monotonic() - began)
-    accounting.await_idle(
-        lambda: [tree for server in servers for tree in server.trees()],
-        cores=_IDLE_CORES,
-        timeout_s=_SETTLE_S,
-    )
+        await_idle()
     timings = []
     for server, times_s, usages in zip(servers, rounds_s, before, strict=True):
         spent = accounting.spent(usages, accounting.usages(server.trees()))

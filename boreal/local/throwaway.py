@@ -1,8 +1,8 @@
 """Throwaway fleets, which are deleted when their owner ends, and therefore skip their syncs.
 
-Only the file `throwaway` in its directory makes a fleet one. That file is durable before any data
-is stored, and the owner holds a lock on it. Without the lock no process of the fleet starts: there
-may have been a power cut, after which acknowledged commits would be missing.
+Only the file `boreal-throwaway` in its directory makes a fleet one. That file is durable before
+any data is stored, and the owner holds a lock on it. Without the lock no process of the fleet
+starts: there may have been a power cut, after which acknowledged commits would be missing.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from boreal.local.fleet import ENGINE
 from boreal.system import libraries
 from boreal.system.files import make_public_directory, write_atomic
 
-FILE: Final = "throwaway"
+FILE: Final = "boreal-throwaway"
 PAGE_COPIES: Final = 3
 """How many of a throwaway fleet's storage nodes keep pages: as many as Aurora's."""
 

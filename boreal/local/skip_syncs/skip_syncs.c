@@ -1,7 +1,7 @@
 /*
  * LD_PRELOAD library that skips the syncs of a throwaway fleet's files (boreal/local/throwaway.py).
  *
- * It is loaded from FLEET/engine/, and acts only if FLEET has the file "throwaway", and only on
+ * It is loaded from FLEET/engine/, and acts only if FLEET has the file MARKER, and only on
  * files in FLEET. So no environment variable can extend it to a lasting fleet, an archive elsewhere
  * or the downloaded engines. Writes still reach the kernel, so a killed process loses nothing.
  */
@@ -20,6 +20,7 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
+#define MARKER "boreal-throwaway"
 #define NEXT(name) ((__typeof__(&name)) dlsym(RTLD_NEXT, #name))
 
 /* Looked up ahead, because `open` is also called where `dlsym` is not safe, as after a fork. */
@@ -32,7 +33,7 @@ static __attribute__((constructor)) void
 begin(void)
 {
 	Dl_info library;
-	char path[PATH_MAX + sizeof "/throwaway"];
+	char path[PATH_MAX + sizeof "/" MARKER];
 
 	next_open = NEXT(open);
 	next_open64 = NEXT(open64);
@@ -41,7 +42,7 @@ begin(void)
 	snprintf(path, sizeof path, "%s", library.dli_fname);
 	if (!realpath(dirname(dirname(path)), fleet))
 		return;
-	snprintf(path, sizeof path, "%s/throwaway", fleet);
+	snprintf(path, sizeof path, "%s/" MARKER, fleet);
 	if (access(path, F_OK) == 0)
 		fleet_length = strlen(fleet);
 }

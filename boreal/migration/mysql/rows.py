@@ -134,7 +134,11 @@ def _insert(
         session.run(b"SET time_zone = IFNULL(%b, @@global.time_zone)" % zone)
         session.run(b"BEGIN")
         parts = batched(batch, max(1, len(batch) * _STATEMENT_BYTES // size_bytes), strict=False)
-        inserted = sum(session.run(insert + b",".join(part))[0] for part in parts)
+        try:
+            inserted = sum(session.run(insert + b",".join(part))[0] for part in parts)
+        except SqlFailed:
+            session.disconnect()  # an earlier batch may be waiting behind its locks
+            raise
         session.run(b"COMMIT")
         return inserted
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import time
+from collections import deque
 from collections.abc import Collection
+from concurrent import futures
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack
 from typing import Self
@@ -83,7 +85,8 @@ class Snapshot:
                 with self._source.savepoint():
                     rows += loader.copy(name, advance)
                     completion.begin(name)
-            completion.wait()
+                completion.wait(leave=1)  # after the savepoint, which keeps the table locked
+            completion.wait(leave=0)
         return rows
 
     def check_definitions(self) -> None:
@@ -113,8 +116,8 @@ class _Completion:
         self._source, self._target, self._indexing = source, target, indexing
         self._indexes = indexes
         self._thread = ThreadPoolExecutor(1)
-        self._running: tuple[Name, Future[list[Row]], list[Row]] | None = None
-        """The table in progress, and its checksums in the new cluster and in the source."""
+        self._running: deque[tuple[Name, Future[list[Row]], list[Row]]] = deque()
+        """The tables in progress, and their checksums in the new cluster and in the source."""
 
     def __enter__(self) -> Self:
         return self
@@ -123,21 +126,22 @@ class _Completion:
         if failure:
             self._indexing.disconnect()
             self._target.disconnect()
-        self._thread.shutdown()
+        self._thread.shutdown(cancel_futures=True)
 
     def begin(self, name: Name) -> None:
-        """Wait for the previous table, and begin this one."""
-        self.wait()
+        """Queue a table that has been copied, and take its checksum in the source."""
         query = checksum_query(self._source, name)
         ours = self._thread.submit(self._complete, name, query)
-        self._running = name, ours, _checksum(self._source, name, query)
+        self._running.append((name, ours, _checksum(self._source, name, query)))
 
-    def wait(self) -> None:
-        """Wait for the table in progress. Raises Failed if it differs from the source's."""
-        if self._running:
-            (name, ours, theirs), self._running = self._running, None
+    def wait(self, *, leave: int) -> None:
+        """Wait for all tables but the last `leave`. Raises Failed if a copy differs."""
+        while len(self._running) > leave:
+            name, ours, theirs = self._running.popleft()
             if ours.result() != theirs:
-                check_copy(self._source, self._target, name)  # it finds the columns that differ
+                # It finds the columns that differ, once the thread no longer uses the session.
+                futures.wait([later for _, later, _ in self._running])
+                check_copy(self._source, self._target, name)
 
     def _complete(self, name: Name, query: str) -> list[Row]:
         self._indexes.add(name)

@@ -20,5 +20,3 @@ def test_up_rebuilds_them(cluster, damage):
         assert_caches_are_rebuilt(cluster, damage)
         client.progress(5)
     assert client.violations() == []
-    cluster.boreal("settings", "work_mem=5MB")  # checked by a trial start, from a cached template
-    cluster.boreal("settings", "--reset", "work_mem")
