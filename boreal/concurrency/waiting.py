@@ -12,6 +12,9 @@ from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.system.syscalls import pidfd_open
 
 
+_GOLDEN_RATIO = 0.618034
+
+
 def wait_until[T](
     condition: Callable[[], T | None],
     *,
@@ -61,9 +64,11 @@ def ends_within(pid: int, timeout_s: float) -> bool:
 
 
 def until_beat_s(every_s: float) -> float:
-    """The time until the monotonic clock's next multiple of `every_s`.
+    """The time until the next multiple of `every_s` on this process's own offset from the clock.
 
-    Periodic tasks that sleep this long share one wakeup, which is most of their cost when idle.
+    Periodic tasks that sleep this long share one wakeup, which is most of their cost when idle. The
+    offsets differ, or a fleet's processes would all wake at once, and commits would wait for them.
     """
+    offset_s = os.getpid() * _GOLDEN_RATIO  # that spreads consecutive numbers evenly
     early_s = min(0.005, every_s / 2)  # a timer may fire early; that still counts as this period
-    return every_s + early_s - (time.monotonic() + early_s) % every_s
+    return every_s + early_s - (time.monotonic() + offset_s + early_s) % every_s
