@@ -11,7 +11,6 @@ from collections.abc import Callable
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.system.syscalls import pidfd_open
 
-
 _GOLDEN_RATIO = 0.618034
 
 

@@ -37,6 +37,11 @@ from compute_node.shipping.region_publisher import RegionPublisher
 from compute_node.shipping.shipper import Shipper
 from compute_node.sockets import listen_for
 
+_REPLAY_BYTES = 1024 * 1024
+"""The amount of durable WAL at which the volume state is advanced at once, and not periodically.
+
+A bulk load would otherwise fill a large buffer, whose page faults cost more than the replay.
+"""
 _BEAT_S = 0.25
 """The interval of lease renewals and GC horizon updates. The lease lasts much longer."""
 _DURABLE_POLL_S = 0.01
@@ -150,6 +155,8 @@ class Writer:
         self._vdl = vdl
         self.publisher.durable(vdl)
         self.regions.durable(vdl)
+        if len(self._unreplayed) >= _REPLAY_BYTES:
+            self._feed_replayer()
 
     def durable_state(self) -> VolumeState:
         """The state of the volume at the last durable record end."""
@@ -158,6 +165,9 @@ class Writer:
 
     def _replay(self) -> None:
         self.shipper.thread.poll()
+        self._feed_replayer()
+
+    def _feed_replayer(self) -> None:
         if self._unreplayed:
             self._replayer.feed(bytes(self._unreplayed))
             self._unreplayed.clear()

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from boreal.engines.postgres import binaries
+from boreal.engines.postgres import binaries, trial_start
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.engines.postgres.installation import locate
 from boreal.errors import BadUsage, ProcessFailed
@@ -217,3 +217,14 @@ def test_a_program_that_fails_reports_its_status_and_output(open_directory: Path
     tool = scripted(open_directory, 'echo "no room: $1" >&2; exit 3')
     with pytest.raises(ProcessFailed, match=r"tool exited with 3: no room: here"):
         tool.run("tool", "here")
+
+
+def test_a_damaged_template_of_trial_starts_is_made_again(tmp_path, open_directory, use_cache):
+    engine = find_binaries(open_directory)
+    use_cache(tmp_path / "cache")
+    make = trial_start._template.__wrapped__
+    make(engine)
+    (template,) = (tmp_path / "cache").rglob("*.zip")
+    template.write_bytes(template.read_bytes()[:1000])
+    assert make(engine) == template.read_bytes()
+    assert trial_start._is_intact(template)
