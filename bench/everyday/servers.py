@@ -35,7 +35,7 @@ _POSTGRES_DEFAULTS = {"checkpoint_timeout": "5min", "max_wal_size": "1GB", "wal_
 class Server:
     """A running server, which its engine's programs reach by TCP.
 
-    Only MySQL's use TLS, since a new cluster of MySQL requires it.
+    They use TLS, which a new cluster of either engine requires.
     """
 
     binaries: Binaries
@@ -71,7 +71,7 @@ class Server:
         target = self.target
         if isinstance(self.binaries, PostgresBinaries):
             name, *arguments = program or ("psql", "-qX", "--set=ON_ERROR_STOP=1")
-            environment = target.environment() | {"PGSSLMODE": "disable"}
+            environment = target.environment() | {"PGSSLMODE": "require"}
         else:
             name, *given = program or ("mysql", target.database)
             arguments = [
