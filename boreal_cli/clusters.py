@@ -12,8 +12,8 @@ from boreal.engines import POSTGRES
 from boreal.errors import Failed
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
-from boreal.migration.record import Stage, record_of
 from boreal.model.identifiers import find_instance, identifier_of
+from boreal.model.import_record import Stage, record_of
 from boreal.names import FIRST
 from boreal.operations.clusters import drop
 from boreal.operations.printable import printable

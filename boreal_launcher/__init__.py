@@ -25,8 +25,8 @@ if TYPE_CHECKING:
     from types import ModuleType
 
 PRIVATE_PACKAGES = (
-    *("aws_api", "boreal_cli", "boreal_console", "compute_node", "control_plane", "db_proxy"),
-    *("kubernetes_operator", "lab", "storage_node", "warehouse"),
+    *("aws_api", "boreal_cli", "boreal_console", "compute_node", "control_plane", "data_import"),
+    *("db_proxy", "kubernetes_operator", "lab", "storage_node", "warehouse"),
 )
 AS_MODULE = (sys.executable, "-P", "-m", __name__)
 """The command that runs one of Boreal's modules, whose name and arguments follow. With -P, the

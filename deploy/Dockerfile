@@ -14,6 +14,7 @@ COPY boreal_console/ boreal_console/
 COPY boreal_launcher/ boreal_launcher/
 COPY compute_node/ compute_node/
 COPY control_plane/ control_plane/
+COPY data_import/ data_import/
 COPY db_proxy/ db_proxy/
 COPY kubernetes_operator/ kubernetes_operator/
 COPY lab/ lab/

@@ -25,7 +25,7 @@ FEATURES = {
     "e2e/clusters": ("aws_api", "boreal/local", "boreal/testing", "control_plane/catalog"),
     "e2e/conformance": ("differences", "like_aurora", "aws_api/engines", "postgres/extension"),
     "e2e/fleet": ("storage_node", "control_plane/fleet", "control_plane/recovery"),
-    "e2e/imports": ("import", "migration", "comparison"),
+    "e2e/imports": ("import", "mysql_inspection", "comparison"),
     "e2e/monitoring": ("monitoring", "sampling", "insights", "cloudwatch", "console", "cost"),
     "e2e/mysql": ("mysql",),
     "e2e/postgres": ("engines/postgres",),

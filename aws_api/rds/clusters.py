@@ -47,8 +47,8 @@ from aws_api.wire.errors import AwsError
 from boreal.client.blue_green import is_deployed
 from boreal.engines import MYSQL
 from boreal.errors import BorealError
-from boreal.migration.record import record_of
 from boreal.model.identifiers import aurora_version_of
+from boreal.model.import_record import record_of
 from boreal.names import FIRST
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 

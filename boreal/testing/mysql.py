@@ -18,10 +18,10 @@ from boreal.engines.mysql.privileges import INTERNAL_ACCOUNTS
 from boreal.engines.mysql.tool_comment import TOOL_COMMENT
 from boreal.engines.session_state import record_mysql_locks
 from boreal.errors import BadUsage
-from boreal.migration.mysql.definition_reader import Definition, DefinitionReader
-from boreal.migration.mysql.dump import identifier
-from boreal.migration.mysql.inventory import Name, has_prepared_transactions
-from boreal.migration.mysql.session import Session, SqlFailed
+from boreal.mysql_inspection.definition_reader import Definition, DefinitionReader
+from boreal.mysql_inspection.inventory import Name, has_prepared_transactions
+from boreal.mysql_inspection.session import Session, SqlFailed
+from boreal.mysql_inspection.syntax import identifier
 from boreal.testing.template import DROP_WAIT_S, TEMPLATE
 
 _OWN_NAME: Final = re.compile(rb"\b%b\b" % TEMPLATE.encode())

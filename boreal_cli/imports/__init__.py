@@ -1,1 +1,1 @@
-"""The terminal side of `boreal import`. `boreal.migration` does the work."""
+"""The terminal side of `boreal import`. `data_import` does the work."""

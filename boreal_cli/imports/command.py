@@ -11,16 +11,16 @@ import click
 from boreal.engines import MYSQL, POSTGRES, majors
 from boreal.engines.versions import chosen_aurora_version, chosen_build, chosen_major
 from boreal.errors import BadUsage
-from boreal.migration import run
-from boreal.migration.destination import Destination
-from boreal.migration.kinds import check_settings, checked_source
-from boreal.migration.record import Stage
-from boreal.migration.source import LiveSource, Method, Severity
 from boreal.model.capacity import CapacityRange
+from boreal.model.import_record import Stage
 from boreal.model.like_aurora import as_settings
 from boreal_cli.common import agrees
 from boreal_cli.imports import view
 from boreal_cli.summary import Terminal
+from data_import import run
+from data_import.destination import Destination
+from data_import.kinds import check_settings, checked_source
+from data_import.source import LiveSource, Method, Severity
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

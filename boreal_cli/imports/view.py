@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 import click
 
-from boreal.migration.record import Record, Stage
-from boreal.migration.source import Finding, Severity, Status
+from boreal.model.import_record import Record, Stage
 from boreal.operations.printable import printable
+from data_import.source import Finding, Severity, Status
 
 _COLORS = {Severity.REFUSED: "red", Severity.LEFT_BEHIND: "yellow", Severity.NOTE: "cyan"}
 

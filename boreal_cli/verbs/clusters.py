@@ -392,11 +392,11 @@ def drop(data_dir: Path, name: str, yes: bool) -> None:
     """
     import asyncio
 
-    from boreal.migration.destination import Destination
-    from boreal.migration.run import release_source
     from boreal.names import FIRST
     from boreal.operations.clusters import drop as run
     from boreal_cli.summary import Terminal
+    from data_import.destination import Destination
+    from data_import.run import release_source
 
     place = place_of(data_dir)
     if name in {"", FIRST}:

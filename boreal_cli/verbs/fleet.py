@@ -464,9 +464,9 @@ def delete(data_dir: Path, yes: bool) -> None:
     from boreal.local.deletion_protection import check_unprotected
     from boreal.local.fleet import MASTER_KEY
     from boreal.local.replicator import has_local_archive
-    from boreal.migration.run import release_sources
     from boreal.operations.lifecycle import delete as run
     from boreal_cli.summary import Terminal
+    from data_import.run import release_sources
 
     config = cluster.load(data_dir)
     check_unprotected(config.fleet)  # before the question

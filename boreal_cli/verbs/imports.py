@@ -144,11 +144,11 @@ def import_(
       boreal import shop --from postgresql://admin@db.example.com/shop
       boreal import shop --finish
     """
-    from boreal.migration.destination import Destination
-    from boreal.migration.progress import reporting_to
-    from boreal.migration.source import Method
     from boreal_cli.imports.command import Command
     from boreal_cli.summary import Terminal
+    from data_import.destination import Destination
+    from data_import.progress import reporting_to
+    from data_import.source import Method
 
     check_name(name)
     if finish and abort:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 from contextlib import contextmanager
 
-from boreal.migration.files.source import FileSource
+from data_import.files.source import FileSource
 from tests.e2e.imports.postgres_source import contents, imported
 
 DATABASE = "it's a shop"

@@ -11,8 +11,8 @@ from boreal.engines.majors import DEFAULT, MAJORS
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.local.cluster import directory_of
 from boreal.local.ports import free_ports
-from boreal.migration.postgres.programs import home_of
 from boreal.system.accounts import Account
+from data_import.postgres.programs import home_of
 from tests.e2e.imports.json_output import checked_json
 from tests.e2e.local import LocalCluster
 from tests.support.stock_postgres import laid_out, stock_postgres

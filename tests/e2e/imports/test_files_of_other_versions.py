@@ -12,8 +12,8 @@ import shutil
 import pytest
 
 from boreal.engines.postgres.binaries import PostgresBinaries
-from boreal.migration.postgres.programs import home_of
 from boreal.system.accounts import Account
+from data_import.postgres.programs import home_of
 from tests.e2e.imports.postgres_files import DATABASE, assert_imports, client, fill
 from tests.support.stock_postgres import stock_postgres
 

@@ -10,9 +10,9 @@ import subprocess
 
 import pytest
 
-from boreal.migration.destination import Destination
-from boreal.migration.mysql.live import LiveMysql
 from boreal_cli.summary import Terminal
+from data_import.destination import Destination
+from data_import.mysql.live import LiveMysql
 from tests.e2e.imports.mysql_source import (
     SHOP,
     await_caught_up,

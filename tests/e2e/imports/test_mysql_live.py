@@ -15,11 +15,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pymysql
 import pytest
 
-from boreal.migration.destination import Destination
-from boreal.migration.mysql.agent import Agent
-from boreal.migration.mysql.live import LiveMysql
 from boreal.operations.reporter import Silent
 from boreal.rpc.generated.compute_pb2 import ControlImportRequest
+from data_import.destination import Destination
+from data_import.mysql.agent import Agent
+from data_import.mysql.live import LiveMysql
 from tests.e2e.backups.helpers import await_restorable
 from tests.e2e.imports.json_output import checked_json
 from tests.e2e.imports.mysql_source import (

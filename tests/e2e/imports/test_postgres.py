@@ -18,12 +18,12 @@ import pytest
 
 from boreal.engines.majors import DEFAULT
 from boreal.local.cluster import directory_of
-from boreal.migration import run
-from boreal.migration.destination import Destination
-from boreal.migration.postgres.programs import client_for
-from boreal.migration.postgres.server import Server
-from boreal.migration.postgres.verification import Verification
 from boreal.operations.reporter import Silent
+from data_import import run
+from data_import.destination import Destination
+from data_import.postgres.programs import client_for
+from data_import.postgres.server import Server
+from data_import.postgres.verification import Verification
 from tests.e2e.imports.json_output import checked_json
 from tests.e2e.imports.postgres_source import (
     PASSWORD,

@@ -9,9 +9,9 @@ from __future__ import annotations
 import pytest
 
 from boreal.engines.postgres.relations import NAME_VERSIONS
-from boreal.migration.postgres.live_checks import schema_digest
-from boreal.migration.postgres.replication import Replication
-from boreal.migration.postgres.server import Server, run, value
+from data_import.postgres.live_checks import schema_digest
+from data_import.postgres.replication import Replication
+from data_import.postgres.server import Server, run, value
 from tests.e2e.imports.postgres_source import running_source
 from tests.support import postgres_work
 

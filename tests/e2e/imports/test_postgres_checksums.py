@@ -11,11 +11,11 @@ from boreal.comparison.server import Pair, Table
 from boreal.comparison.table import Verdict
 from boreal.engines.postgres.compared_server import PostgresServer, connector
 from boreal.errors import Failed
-from boreal.migration.comparison import compare
-from boreal.migration.postgres.copies import Copies
-from boreal.migration.postgres.server import Server, run
-from boreal.migration.postgres.tables import read_tables
 from boreal.operations.reporter import Silent
+from data_import.comparison import compare
+from data_import.postgres.copies import Copies
+from data_import.postgres.server import Server, run
+from data_import.postgres.tables import read_tables
 from tests.e2e.imports.postgres_source import running_source
 
 VALUES = {

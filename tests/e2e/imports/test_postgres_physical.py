@@ -16,8 +16,8 @@ import psycopg
 import pytest
 
 from boreal.local.cluster import directory_of
-from boreal.migration.postgres.physical.sequences import Ahead, set_back
-from boreal.migration.postgres.server import Server
+from data_import.postgres.physical.sequences import Ahead, set_back
+from data_import.postgres.server import Server
 from tests.e2e.imports.postgres_source import (
     PASSWORD,
     contents,

@@ -14,12 +14,12 @@ from boreal.comparison.server import Table
 from boreal.engines.majors import MAJORS
 from boreal.engines.postgres.search_path import failures
 from boreal.errors import NotNow
-from boreal.migration.files.dump_plan import DumpPlan
-from boreal.migration.files.dump_session import DumpSession
-from boreal.migration.files.script import items
-from boreal.migration.postgres.search_path import check_functions
-from boreal.migration.postgres.server import Server
 from boreal.operations.reporter import Silent
+from data_import.files.dump_plan import DumpPlan
+from data_import.files.dump_session import DumpSession
+from data_import.files.script import items
+from data_import.postgres.search_path import check_functions
+from data_import.postgres.server import Server
 from tests.e2e.imports.postgres_files import client
 from tests.e2e.imports.postgres_source import UNQUALIFIED, contents, running_source
 

@@ -15,10 +15,10 @@ from psycopg import errors
 
 from boreal.concurrency.waiting import wait_until
 from boreal.engines.majors import MAJORS, Major
-from boreal.migration.postgres.roles import Membership, Role, create_roles, read_roles
 from compute_node.config import ADMIN, MASTER
 from compute_node.engines.postgres.server import refusals
 from compute_node.engines.postgres.server.catalog import migrate
+from data_import.postgres.roles import Membership, Role, create_roles, read_roles
 from tests.support.admin_sessions import admin_sessions
 from tests.support.prepared_postgres import PreparedPostgres, prepared_postgres
 from tests.support.waiting import TIMEOUT_S

@@ -16,10 +16,10 @@ from boreal.errors import BadUsage
 from boreal.installation.conda import CHANNEL_VARIABLE
 from boreal.local import install_builds
 from boreal.local.builds import BUNDLED_VERSIONS
-from boreal.migration.postgres.physical.checks import check_minor_version
 from boreal.operations.tested_versions import check_installation, default_postgres
 from boreal_cli.summary import Terminal
 from control_plane.runtime.local_builds import LocalBuilds
+from data_import.postgres.physical.checks import check_minor_version
 from tests.support.engine_builds import fake_build
 
 

@@ -14,7 +14,7 @@ from aws_api.records import Private, Secret
 from aws_api.refusals import log_allowed
 from aws_api.secrets import store
 from aws_api.wire.errors import AwsError
-from boreal.migration.record import Record, Stage
+from boreal.model.import_record import Record, Stage
 from boreal.rpc.generated.catalog_pb2 import (
     ClusterSpec,
     ClusterState,

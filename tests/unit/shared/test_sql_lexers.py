@@ -13,9 +13,9 @@ import pytest
 from boreal.engines.mysql import lexer as mysql
 from boreal.engines.postgres import lexer as postgres
 from boreal.engines.sql_spans import Kind
-from boreal.migration.files.script import items
-from boreal.migration.mysql.script import Script
 from compute_node.engines.mysql.disk_full import is_write
+from data_import.files.script import items
+from data_import.mysql.script import Script
 from tests.support.sql_examples import MYSQL_EXAMPLES, POSTGRES_EXAMPLES
 
 

@@ -11,7 +11,6 @@ import pytest
 
 from boreal.archive.credentials import credentials_for
 from boreal.errors import BadUsage
-from boreal.migration.mysql import address
 from boreal.operations import init_script_checks
 from boreal.rpc.generated.regions_pb2 import Link
 from boreal.security import certificates
@@ -20,6 +19,7 @@ from boreal.system import user_text
 from boreal_cli.backups.archives import read_key
 from boreal_cli.regions import invitations
 from boreal_cli.zero_etl import statements
+from data_import.mysql import address
 
 KEY = bytes(range(32))
 

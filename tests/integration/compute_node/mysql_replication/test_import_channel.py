@@ -12,18 +12,19 @@ from types import SimpleNamespace
 import pytest
 
 from boreal.errors import Failed
-from boreal.migration.comparison import BASELINE
-from boreal.migration.mysql import cutover, inventory
-from boreal.migration.mysql.accounts import read_accounts
-from boreal.migration.mysql.address import parse
-from boreal.migration.mysql.baseline import Baseline
-from boreal.migration.mysql.channel import Channel
-from boreal.migration.mysql.exactness import Logging, Verified, read_only_since
-from boreal.migration.mysql.session import target_session
-from boreal.migration.source import Target
+from boreal.mysql_inspection import inventory
 from boreal.operations.reporter import Silent
 from boreal.rpc.generated import compute_pb2
 from boreal.rpc.generated.compute_pb2 import ControlImportRequest, ImportSource
+from data_import.comparison import BASELINE
+from data_import.mysql import cutover
+from data_import.mysql.accounts import read_accounts
+from data_import.mysql.address import parse
+from data_import.mysql.baseline import Baseline
+from data_import.mysql.channel import Channel
+from data_import.mysql.exactness import Logging, Verified, read_only_since
+from data_import.mysql.target import target_session
+from data_import.source import Target
 from tests.integration.compute_node.mysql_replication.servers import (
     as_admin,
     new_channel,

@@ -10,14 +10,16 @@ from types import SimpleNamespace
 import pytest
 
 from boreal.errors import BadUsage, Failed
-from boreal.migration.mysql import cutover, definitions, inventory, labels, rows
-from boreal.migration.mysql.address import parse
-from boreal.migration.mysql.load import load_dump
-from boreal.migration.mysql.schema import Schema
-from boreal.migration.mysql.session import SqlFailed, target_session
-from boreal.migration.source import Target
+from boreal.mysql_inspection import inventory
+from boreal.mysql_inspection.session import SqlFailed
 from boreal.operations.reporter import Silent
 from boreal.rpc.generated.compute_pb2 import ControlImportRequest
+from data_import.mysql import cutover, definitions, label_checks, rows
+from data_import.mysql.address import parse
+from data_import.mysql.load import load_dump
+from data_import.mysql.schema import Schema
+from data_import.mysql.target import target_session
+from data_import.source import Target
 from tests.integration.compute_node.mysql_replication.servers import as_admin
 from tests.integration.compute_node.mysql_replication.test_import_channel import following
 from tests.support.prepared_mysql import PASSWORD
@@ -52,7 +54,7 @@ def test_a_copy_keeps_characters_of_four_bytes(server, source):
     schema.copy_all_but_triggers(job, ["d"])
     with address.connect() as theirs, target_session(job.target) as ours:
         assert "💩" in inventory.definition(ours, table)
-        assert not list(labels.lost_defaults(theirs))
+        assert not list(label_checks.lost_defaults(theirs))
         rows.Loader(theirs, ours).copy(table)
     later = (
         f"insert {table.sql} (id, vote, wide) values (2, default, 2), (3, 4, 1), (4, 5, 1)",
@@ -126,11 +128,11 @@ def test_labels_that_cannot_be_read_are_refused(source):
     source.run(VOTES, "create user plain", "grant select on *.* to plain")
     address = parse(f"mysql://plain@127.0.0.1:{source.port}")
     with address.connect() as session:
-        (finding,) = labels.check_labels(session)
+        (finding,) = label_checks.check_labels(session)
     assert "d.vo`tes.vote" in finding.objects
     source.run("grant create temporary tables on *.* to plain", "set global super_read_only = 1")
     with address.connect() as session:
-        assert not list(labels.check_labels(session))
+        assert not list(label_checks.check_labels(session))
     source.run("set global read_only = 0", "drop user plain")
 
 

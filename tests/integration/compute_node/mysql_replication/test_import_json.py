@@ -15,10 +15,10 @@ from boreal.comparison.server import Pair, Table
 from boreal.comparison.table import Verdict, compare_table
 from boreal.engines.mysql.compared_server import MysqlServer
 from boreal.errors import Failed
-from boreal.migration.mysql import json_documents, rows
-from boreal.migration.mysql.address import parse
-from boreal.migration.mysql.inventory import Name
-from boreal.migration.mysql.session import target_session
+from boreal.mysql_inspection.inventory import Name
+from data_import.mysql import json_documents, rows
+from data_import.mysql.address import parse
+from data_import.mysql.target import target_session
 from tests.integration.compute_node.mysql_replication.servers import as_admin
 from tests.integration.compute_node.mysql_replication.test_import_definitions import target_of
 

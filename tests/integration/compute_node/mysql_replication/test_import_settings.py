@@ -6,9 +6,9 @@ Method: a stock source, against the defaults of a cluster of each version.
 from __future__ import annotations
 
 from boreal.engines import majors
-from boreal.migration.kinds import check_settings
-from boreal.migration.mysql.live import LiveMysql
-from boreal.migration.source import Checked, Method
+from data_import.kinds import check_settings
+from data_import.mysql.live import LiveMysql
+from data_import.source import Checked, Method
 
 
 def differing(source, version):

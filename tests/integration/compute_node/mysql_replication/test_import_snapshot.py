@@ -12,12 +12,14 @@ from types import SimpleNamespace
 import pytest
 
 from boreal.errors import Failed, NotNow
-from boreal.migration.mysql import inventory, rows
-from boreal.migration.mysql.address import parse
-from boreal.migration.mysql.schema import Schema
-from boreal.migration.mysql.session import SqlFailed, target_session
-from boreal.migration.mysql.snapshot import Snapshot
+from boreal.mysql_inspection import inventory
+from boreal.mysql_inspection.session import SqlFailed
 from boreal.operations.reporter import Silent
+from data_import.mysql import rows
+from data_import.mysql.address import parse
+from data_import.mysql.schema import Schema
+from data_import.mysql.snapshot import Snapshot
+from data_import.mysql.target import target_session
 from tests.integration.compute_node.mysql_replication.servers import TEMPORARY_DDL, as_admin
 from tests.integration.compute_node.mysql_replication.test_import_definitions import target_of
 from tests.support.waiting import until
@@ -110,7 +112,7 @@ INDEXED = (
 @pytest.fixture
 def copy(server, address, monkeypatch):
     """Copies `d` as if it were large. `meanwhile` runs in the new cluster before the rows."""
-    monkeypatch.setattr("boreal.migration.mysql.snapshot._DEFERRING_BYTES", 0)
+    monkeypatch.setattr("data_import.mysql.snapshot._DEFERRING_BYTES", 0)
     monkeypatch.setattr(rows, "_BATCH_BYTES", 2000)
     job = SimpleNamespace(target=target_of(server), reporter=Silent())
 

@@ -11,14 +11,15 @@ from types import SimpleNamespace
 
 import pytest
 
-from boreal.migration.mysql import inventory
-from boreal.migration.mysql.address import parse
-from boreal.migration.mysql.channel import Channel
-from boreal.migration.mysql.session import SqlFailed, target_session
-from boreal.migration.source import Target
+from boreal.mysql_inspection import inventory
+from boreal.mysql_inspection.session import SqlFailed
 from boreal.rpc.generated.compute_pb2 import ControlImportRequest
 from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
 from boreal.security.certificates import issue
+from data_import.mysql.address import parse
+from data_import.mysql.channel import Channel
+from data_import.mysql.target import target_session
+from data_import.source import Target
 from tests.integration.compute_node.mysql_replication.servers import as_admin, new_channel
 from tests.support.prepared_mysql import PASSWORD
 from tests.support.waiting import until

@@ -14,14 +14,15 @@ from pymysql.constants import CLIENT
 
 from boreal.engines.differences.mysql_statements import REFUSALS
 from boreal.engines.mysql.tool_comment import TOOL_COMMENT
-from boreal.migration.mysql.accounts import Accounts
-from boreal.migration.mysql.address import parse
-from boreal.migration.mysql.definition_reader import DefinitionReader
-from boreal.migration.mysql.load import load_dump
-from boreal.migration.mysql.session import SqlFailed, target_session
-from boreal.migration.source import Target
+from boreal.mysql_inspection.definition_reader import DefinitionReader
+from boreal.mysql_inspection.session import SqlFailed
 from boreal.operations.reporter import Silent
 from compute_node.config import MASTER
+from data_import.mysql.accounts import Accounts
+from data_import.mysql.address import parse
+from data_import.mysql.load import load_dump
+from data_import.mysql.target import target_session
+from data_import.source import Target
 from tests.integration.compute_node.mysql_replication.servers import opted_out
 from tests.support.prepared_mysql import PASSWORD, run
 
