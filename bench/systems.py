@@ -31,12 +31,12 @@ from boreal.local.command_lines import command_line
 from boreal.local.ports import free_ports
 from boreal.local.processes import LocalProcesses
 from boreal.names import CACHE_RECORD, ENDPOINTS, REPLICATOR
+from boreal.operations import status
 from boreal.quorum import SIX_WAY
 from boreal.rpc import via
 from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import control_pb2, storage_pb2, storage_pb2_grpc
 from boreal.rpc.identity import Identity
-from boreal_cli import status
 from lab import command
 from lab.cluster_fixture import discard
 

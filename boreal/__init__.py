@@ -3,6 +3,7 @@
 It imports no service. Each package imports only those in later lines, which `make check` enforces:
 
     testing                     `Cluster` and the pytest fixtures
+    command_line                options and error display, for the `boreal` command and the lab
     mysql_inspection            reads a MySQL server's tables and definitions
     operations                  what the `boreal` command does, without the terminal
     local, cost                 a fleet's processes and directories on this machine; prices

@@ -6,8 +6,8 @@ from boreal.client.capacity import range_of
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.model.capacity import ACU_MIB, Kind
 from boreal.model.identifiers import identifier_of
+from boreal.operations.status import Json
 from boreal.rpc.generated.catalog_pb2 import InstanceSpec
-from boreal_cli.status import Json
 from boreal_cli.table import Column, Line, line, table
 
 _COLUMNS = (Column("instance"), Column("kind"), Column("ACUs", right=True))

@@ -9,8 +9,8 @@ from datetime import UTC, datetime
 
 from boreal.client.control import Place, connect, if_reachable, of_control_plane
 from boreal.operations.printable import printable
+from boreal.operations.status import Json
 from boreal.rpc.generated import control_pb2
-from boreal_cli.status import Json
 from boreal_cli.table import Cell, Line, line
 
 _FOLLOW_POLL_S = 0.3

@@ -10,9 +10,11 @@ from typing import Any
 import click
 
 from boreal import __version__
+from boreal.command_line.given_options import on_command_line
+from boreal.command_line.groups import Verbs
 from boreal.errors import BadUsage
 from boreal.names import ENVIRONMENT_PREFIX
-from boreal_cli.common import GlobalOptions, Verbs, on_command_line
+from boreal_cli.common import GlobalOptions
 from boreal_cli.local_verbs import LOCAL_VERBS
 
 SECTIONS = {

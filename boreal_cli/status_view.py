@@ -11,8 +11,8 @@ from boreal.model.disk_space import REMEDY
 from boreal.model.regions import describe_role
 from boreal.names import ENGINE_TITLES
 from boreal.operations.printable import printable
-from boreal_cli.backups.windows import days
-from boreal_cli.status import Json
+from boreal.operations.restore_windows import days
+from boreal.operations.status import Json
 from boreal_cli.table import Cell, Column, Line, line, table
 from boreal_cli.upgrades.view import notice
 

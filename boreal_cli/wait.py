@@ -13,9 +13,9 @@ from boreal.local.command_lines import listed
 from boreal.local.processes import LocalProcesses
 from boreal.operations.pausing import resumed
 from boreal.operations.regions.membership import is_secondary
+from boreal.operations.status import entry_if_replicated
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
-from boreal_cli.status import entry_if_replicated
 
 _POLL_S = 0.2
 _USUALLY_S = 180.0

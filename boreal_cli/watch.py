@@ -14,11 +14,12 @@ from typing import NoReturn
 import click
 
 from boreal.client.control import ControlClient, Place, connect, if_reachable
+from boreal.operations import status
+from boreal.operations.status import Json
 from boreal.rpc.generated import control_pb2
 from boreal.types import parse_lsn
-from boreal_cli import status, status_view
+from boreal_cli import status_view
 from boreal_cli.events import to_line
-from boreal_cli.status import Json
 from boreal_cli.table import Cell, Column, Line, cropped, line, painted, room, show, table
 
 _EVERY_S = 1.0

@@ -10,10 +10,10 @@ from pathlib import Path
 import click
 from rich.console import Console
 
+from boreal.command_line.groups import Verbs
 from boreal.errors import BadUsage, BorealError
 from boreal.names import ENGINE_TITLES
 from boreal.operations.interrupt import interrupt_on_termination
-from boreal_cli.common import Verbs
 from lab import artifacts, builtin_experiments, cluster_fixture, region_runner, runner
 from lab.deployment_options import AGAINST, DeploymentOptions, deployment_options
 from lab.deployments import container_needs

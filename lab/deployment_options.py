@@ -13,12 +13,12 @@ from typing import Any
 
 import click
 
+from boreal.command_line.given_options import not_empty
 from boreal.errors import BadUsage
 from boreal.local.cluster import default_data_dir, fleet_of
 from boreal.local.throwaway import is_throwaway
 from boreal.names import INSTANCE_NAMES
 from boreal.operations import clusters
-from boreal_cli.common import not_empty
 from lab import cluster_fixture
 from lab.deployments import container_needs
 from lab.deployments.compose import Compose, default_project

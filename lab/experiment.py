@@ -11,6 +11,7 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from typing import Any
 
+from boreal.command_line.size import parse_bytes
 from boreal.errors import BadUsage
 from boreal.model.capacity import (
     DEFAULT_SCALE_DOWN_S,
@@ -20,7 +21,6 @@ from boreal.model.capacity import (
 )
 from boreal.model.regions import RPO_SETTING, parse_rpo
 from boreal.names import ENGINE_TITLES
-from boreal_cli.size import parse_bytes
 from lab.application_spec import ApplicationSpec, parse_application
 from lab.checkers import Expectation, errors_end, recovery_point, scaling
 from lab.checkers.expectation import EVERY_KIND

@@ -15,12 +15,13 @@ import click
 from rich.console import Console
 
 from boreal.client.durations import parse_seconds
+from boreal.command_line.given_options import not_empty
+from boreal.command_line.groups import Verbs
+from boreal.command_line.new_cluster_options import new_cluster_options
 from boreal.errors import BadUsage, BorealError
 from boreal.operations import stored_writes
 from boreal.operations.interrupt import interrupt_on_termination
 from boreal.operations.new_cluster import NewCluster
-from boreal_cli.common import Verbs, not_empty
-from boreal_cli.new_cluster_options import new_cluster_options
 from lab import (
     application_spec,
     artifacts,

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from boreal.command_line.new_cluster_options import refuse_new_cluster_options
 from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.concurrency.waiting import wait_until
 from boreal.errors import BadUsage, ProcessFailed
@@ -18,7 +19,6 @@ from boreal.operations import clusters
 from boreal.operations.application_login import login_of, proxies_of
 from boreal.operations.new_cluster import NewCluster
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, ClusterState
-from boreal_cli.new_cluster_options import refuse_new_cluster_options
 from lab import cluster_fixture
 from lab.application import set_up
 from lab.application_spec import ApplicationSpec

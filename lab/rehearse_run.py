@@ -11,9 +11,9 @@ from pathlib import Path
 import click
 from rich.console import Console
 
+from boreal.command_line.given_options import on_command_line
 from boreal.errors import BorealError
 from boreal.operations.aws_traffic import api_metrics
-from boreal_cli.common import on_command_line
 from lab import (
     artifacts,
     cluster_fixture,

@@ -9,9 +9,9 @@ from boreal.archive.layout import BACKUPS
 from boreal.errors import BadUsage
 from boreal.names import FIRST
 from boreal.operations.printable import printable
+from boreal.operations.restore_windows import covers, time_text, windows_text
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.replicator_pb2 import Backup, BackupListing
-from boreal_cli.backups.windows import covers, time_text, windows_text
 
 _SHOWN = 20
 

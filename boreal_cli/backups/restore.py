@@ -29,6 +29,7 @@ from boreal.operations.interrupt import interrupt_on_termination, on_interrupt
 from boreal.operations.lifecycle import bring_up
 from boreal.operations.printable import printable
 from boreal.operations.reporter import Reporter, Silent
+from boreal.operations.restore_windows import time_text
 from boreal.operations.retention import default_retention
 from boreal.operations.up_options import UpOptions
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
@@ -37,7 +38,6 @@ from boreal.types import format_lsn
 from boreal_cli.backups import choice
 from boreal_cli.backups.archives import Direct, ThroughFleet, access_to, fingerprint
 from boreal_cli.backups.progress import restore_progress
-from boreal_cli.backups.windows import time_text
 
 _GRANT_EVERY_S: Final = 2.0
 _PROBLEMS_SHOWN: Final = 10

@@ -13,10 +13,10 @@ from boreal.local.data_dir import has_cluster
 from boreal.local.regions import linked_fleets
 from boreal.names import FIRST
 from boreal.operations.regions import membership
+from boreal.operations.status import Json
 from boreal.rpc.generated.regions_pb2 import GlobalClusterState, LinkState, Member, MemberState
 from boreal.types import format_lsn
 from boreal.urls import connection_string
-from boreal_cli.status import Json
 
 
 async def gather(place: Place, name: str) -> Json:

@@ -8,7 +8,7 @@ from boreal.local.cluster import where_option
 from boreal.local.command_lines import listed
 from boreal.names import ENGINE_TITLES
 from boreal.operations.printable import printable
-from boreal_cli.status import Json
+from boreal.operations.status import Json
 from boreal_cli.status_view import size, wrapped
 from boreal_cli.table import Cell, Column, Line, line, table
 

@@ -1,4 +1,1 @@
-"""`boreal storage`: lists, adds, drains, replaces and scrubs storage nodes.
-
-Start reading at `changes.py`.
-"""
+"""The output of `boreal storage`, and its scrub. `boreal.operations.storage` changes the nodes."""

@@ -10,9 +10,9 @@ from typing import Final
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.client.storage import latest_damages
 from boreal.errors import BadUsage
+from boreal.operations.storage import listing
 from boreal.rpc.generated.fleet_pb2 import Damage, NodeSummary
 from boreal_cli.backups.progress import progress_bar
-from boreal_cli.storage import listing
 
 _GIVE_UP_MS: Final = 15_000
 """How long a storage node may be silent before a scrub stops waiting for it."""

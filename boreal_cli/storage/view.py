@@ -7,8 +7,8 @@ from datetime import UTC, datetime
 
 from boreal.client.storage import latest_damages, listed_nodes, state_name, step_name
 from boreal.operations.printable import printable
+from boreal.operations.status import Json
 from boreal.rpc.generated.fleet_pb2 import Damage, ListNodesResponse, MembershipChange, NodeSummary
-from boreal_cli.status import Json
 from boreal_cli.status_view import size, wrapped
 from boreal_cli.storage.scrub import Outcome
 from boreal_cli.table import Cell, Column, Line, line, table

@@ -1,46 +1,13 @@
-"""A cluster's version, maintenance window and upgrades, for programs and for people."""
+"""A cluster's version, maintenance window and upgrades, as text."""
 
 from __future__ import annotations
 
 from datetime import UTC, datetime
 from typing import Any
 
-from boreal.model.maintenance import DEFAULT_WINDOW
 from boreal.operations.printable import printable
-from boreal.rpc.generated.catalog_pb2 import CatalogEntry, Upgrade
 
 Json = dict[str, Any]
-
-
-def to_json(entry: CatalogEntry) -> Json:
-    """A cluster's version, maintenance window and upgrades in the stable JSON form for programs."""
-    spec, state = entry.spec, entry.state
-    pending, last = state.pending_upgrade, spec.upgrade
-    return {
-        "version": state.engine_version or None,
-        "source": spec.build.source or None,
-        "window": spec.maintenance_window or DEFAULT_WINDOW,
-        "auto_upgrade": spec.auto_minor_upgrade,
-        "pending": {
-            "version": pending.build.version,
-            "source": pending.build.source,
-            "window_unix_ms": pending.window_unix_ms,
-        }
-        if state.HasField("pending_upgrade")
-        else None,
-        "upgrade": {
-            "stage": Upgrade.Stage.Name(last.stage).lower(),
-            "from": last.former.version,
-            "to": last.target.version,
-            "step": last.step or None,
-            "error": last.error or None,
-            "automatic": last.automatic,
-            "snapshot": last.snapshot or None,
-            "warning": last.warning or None,
-        }
-        if last.stage
-        else None,
-    }
 
 
 def notice(found: Json) -> str:

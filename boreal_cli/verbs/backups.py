@@ -6,16 +6,10 @@ from pathlib import Path
 
 import click
 
+from boreal.command_line.backup_options import ArchiveUrl, RetentionDays, master_key_option
+from boreal.command_line.groups import ListByDefault
 from boreal.errors import BadUsage
-from boreal_cli.backup_options import ArchiveUrl, RetentionDays, master_key_option
-from boreal_cli.common import (
-    ListByDefault,
-    agrees,
-    cluster_option,
-    data_dir_option,
-    place_if_any,
-    place_of,
-)
+from boreal_cli.common import agrees, cluster_option, data_dir_option, place_if_any, place_of
 
 _ARCHIVE = click.option(
     "--archive",
@@ -125,8 +119,8 @@ def delete(data_dir: Path, name: str, url: str | None, yes: bool, force: bool) -
     from boreal.local.cluster import ClusterConfig
     from boreal.local.replicator import url_of
     from boreal.operations.printable import printable
+    from boreal.operations.restore_windows import windows_text
     from boreal_cli.backups import archives, manage
-    from boreal_cli.backups.windows import windows_text
 
     place = place_if_any(data_dir) if url else place_of(data_dir)
     if force and not url:

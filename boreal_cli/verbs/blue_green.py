@@ -10,17 +10,11 @@ from typing import TYPE_CHECKING
 import click
 
 from boreal.client.durations import Timeout
+from boreal.command_line.capacity_options import capacity_option
+from boreal.command_line.given_options import not_empty
+from boreal.command_line.groups import ListByDefault
 from boreal.model.capacity import CapacityRange
-from boreal_cli.capacity_options import capacity_option
-from boreal_cli.common import (
-    ListByDefault,
-    agrees,
-    cluster_option,
-    data_dir_option,
-    not_empty,
-    place_of,
-    restart_option,
-)
+from boreal_cli.common import agrees, cluster_option, data_dir_option, place_of, restart_option
 from boreal_cli.table import room, show
 
 if TYPE_CHECKING:

@@ -7,10 +7,11 @@ from pathlib import Path
 import click
 
 from boreal.client.durations import Duration
+from boreal.command_line.capacity_options import parse_instance_capacity
+from boreal.command_line.given_options import not_empty
 from boreal.errors import BadUsage
 from boreal.model.capacity import CapacityRange
-from boreal_cli.capacity_options import parse_instance_capacity
-from boreal_cli.common import cluster_option, not_empty, place_of
+from boreal_cli.common import cluster_option, place_of
 
 
 @click.command()

@@ -8,29 +8,29 @@ from typing import TYPE_CHECKING
 import click
 
 from boreal.client.recovery_target import FORMS, RecoveryTarget, When
-from boreal.engines import POSTGRES
-from boreal.errors import BadUsage
-from boreal.model.capacity import CapacityRange
-from boreal.model.like_aurora import as_settings
-from boreal_cli.backup_options import ArchiveUrl, RetentionDays, master_key_option
-from boreal_cli.capacity_options import capacity_option
-from boreal_cli.common import (
-    agree_to_slot_loss,
-    agrees,
-    cluster_option,
-    data_dir_option,
-    not_empty,
-    place_if_any,
-    place_of,
-    remote_place,
-)
-from boreal_cli.local_verbs import LOCAL_VERBS
-from boreal_cli.new_cluster_options import (
+from boreal.command_line.backup_options import ArchiveUrl, RetentionDays, master_key_option
+from boreal.command_line.capacity_options import capacity_option
+from boreal.command_line.given_options import not_empty
+from boreal.command_line.new_cluster_options import (
     new_cluster_options,
     pause_option,
     pause_with,
     port_option,
 )
+from boreal.engines import POSTGRES
+from boreal.errors import BadUsage
+from boreal.model.capacity import CapacityRange
+from boreal.model.like_aurora import as_settings
+from boreal_cli.common import (
+    agree_to_slot_loss,
+    agrees,
+    cluster_option,
+    data_dir_option,
+    place_if_any,
+    place_of,
+    remote_place,
+)
+from boreal_cli.local_verbs import LOCAL_VERBS
 from boreal_cli.regions.options import region_name
 
 if TYPE_CHECKING:

@@ -6,10 +6,11 @@ from pathlib import Path
 
 import click
 
+from boreal.command_line.given_options import not_empty, on_command_line
 from boreal.errors import BadUsage
 from boreal.installation.extras import install_command, wait_for_installation
 from boreal.names import HOST
-from boreal_cli.common import GlobalOptions, data_dir_option, not_empty, on_command_line, place_of
+from boreal_cli.common import GlobalOptions, data_dir_option, place_of
 
 _PORT = 7400
 

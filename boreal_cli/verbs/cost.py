@@ -7,7 +7,8 @@ from pathlib import Path
 import click
 
 from boreal.client.durations import Duration
-from boreal_cli.common import data_dir_option, not_empty, place_of
+from boreal.command_line.given_options import not_empty
+from boreal_cli.common import data_dir_option, place_of
 from boreal_cli.table import room, show
 
 _LONGEST_PERIOD_S = 63 * 86_400

@@ -12,12 +12,13 @@ from typing import Final
 import click
 
 from boreal.client.durations import Timeout
+from boreal.command_line.given_options import not_empty, on_command_line
+from boreal.command_line.new_cluster_options import new_cluster_options, refuse_new_cluster_options
 from boreal.errors import BadUsage
 from boreal.model.rehearsal_mark import VARIABLE as MARK_VARIABLE
 from boreal.operations import current
 from boreal.operations.new_cluster import NewCluster
-from boreal_cli.common import cluster_option, not_empty, on_command_line
-from boreal_cli.new_cluster_options import new_cluster_options, refuse_new_cluster_options
+from boreal_cli.common import cluster_option
 from boreal_cli.rehearsal_options import silent_option, stale_dns_option
 from boreal_cli.verbs.aws import with_aws_variables
 

@@ -7,7 +7,15 @@ from pathlib import Path
 import click
 
 from boreal.client.durations import Duration, Timeout
-from boreal.engines import majors
+from boreal.command_line.backup_options import ArchiveUrl, RetentionDays
+from boreal.command_line.capacity_options import capacity_option
+from boreal.command_line.given_options import not_empty, was_named
+from boreal.command_line.new_cluster_options import (
+    like_aurora_option,
+    locale_option,
+    version_option,
+)
+from boreal.command_line.size import Mebibytes, Size
 from boreal.engines.mysql.installation import MYSQL_HELP, MYSQL_VARIABLE
 from boreal.engines.postgres.installation import POSTGRES_HELP, SYSTEM
 from boreal.errors import BadUsage
@@ -21,15 +29,11 @@ from boreal.names import (
     MAX_LOCAL_STORAGE_NODES,
     ZONES,
 )
-from boreal_cli.backup_options import ArchiveUrl, RetentionDays
-from boreal_cli.capacity_options import capacity_option
-from boreal_cli.common import agrees, cluster_option, data_dir_option, not_empty, was_named
+from boreal_cli.common import agrees, cluster_option, data_dir_option
 from boreal_cli.regions.options import region_name, round_trip_option
-from boreal_cli.size import Mebibytes, Size
 from boreal_cli.version_options import untested_option
 
 _LONGEST_ARCHIVE_TIMEOUT_S = 3600
-_NEWEST_BUILD = majors.MAJORS[max(majors.MAJORS)].bundled
 
 # `boreal serve` has these options too.
 engine_option = click.option(
@@ -37,26 +41,6 @@ engine_option = click.option(
     type=click.Choice(list(ENGINE_TITLES)),
     help="Run this database engine. It cannot be changed after the first start.  [default: "
     "postgres]",
-)
-version_option = click.option(
-    "--engine-version",
-    metavar="MAJOR",
-    help="Run this major version of PostgreSQL in a new cluster; Boreal supports "
-    f"{majors.LISTED}. For PostGIS, name a build such as {_NEWEST_BUILD}+postgis. For MySQL, "
-    "name the version of Aurora whose SQL it accepts: 3, a release such as 3.08.2, or 8.4.  "
-    f"[default: {majors.DEFAULT.number}, or 8.4]",
-)
-locale_option = click.option(
-    "--locale",
-    metavar="NAME",
-    help="Sort text by this locale in a new PostgreSQL cluster.  [default: Aurora's en_US.UTF-8]",
-)
-like_aurora_option = click.option(
-    "--like-aurora/--no-like-aurora",
-    default=None,
-    help="Choose whether the cluster refuses what Aurora refuses, or only logs it. This is the "
-    "setting boreal.like_aurora. `boreal up` also makes it the default for new clusters.  "
-    "[default: the fleet's, initially --like-aurora]",
 )
 init_option = click.option(
     "--init",

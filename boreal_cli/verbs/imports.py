@@ -7,15 +7,22 @@ from pathlib import Path
 import click
 
 from boreal.client.durations import Duration
+from boreal.command_line.backup_options import retention_option
+from boreal.command_line.capacity_options import capacity_option
+from boreal.command_line.given_options import not_empty, on_command_line
+from boreal.command_line.new_cluster_options import (
+    encrypt_option,
+    like_aurora_option,
+    pause_option,
+    pause_with,
+    port_option,
+    version_option,
+)
 from boreal.errors import BadUsage
 from boreal.model.capacity import CapacityRange
 from boreal.names import ENGINE_TITLES, ENVIRONMENT_PREFIX, check_name
 from boreal.system import user_text
-from boreal_cli.backup_options import retention_option
-from boreal_cli.capacity_options import capacity_option
-from boreal_cli.common import data_dir_option, not_empty, on_command_line, place_of
-from boreal_cli.new_cluster_options import encrypt_option, pause_option, pause_with, port_option
-from boreal_cli.verbs.fleet import like_aurora_option, version_option
+from boreal_cli.common import data_dir_option, place_of
 from boreal_cli.version_options import untested_option
 
 _ONLY_AT_BEGIN = (

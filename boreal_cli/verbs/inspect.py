@@ -87,7 +87,7 @@ def status(data_dir: Path, as_json: bool, watch: bool) -> None:
     import asyncio
     from contextlib import suppress
 
-    from boreal_cli import status as found
+    from boreal.operations import status as found
 
     if watch:
         from boreal_cli.watch import watch as run

@@ -7,9 +7,10 @@ from pathlib import Path
 import click
 
 from boreal.client.durations import Timeout
+from boreal.command_line.capacity_options import parse_instance_capacity
+from boreal.command_line.given_options import not_empty
 from boreal.names import DEFAULT_TIER, LAST_TIER, MAX_INSTANCES
-from boreal_cli.capacity_options import parse_instance_capacity
-from boreal_cli.common import cluster_option, not_empty, place_of
+from boreal_cli.common import cluster_option, place_of
 
 
 @click.command()

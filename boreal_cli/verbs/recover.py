@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from boreal_cli.backup_options import ArchiveUrl, master_key_option
+from boreal.command_line.backup_options import ArchiveUrl, master_key_option
 from boreal_cli.common import data_dir_option, place_of
 
 

@@ -6,21 +6,16 @@ from pathlib import Path
 
 import click
 
+from boreal.command_line.capacity_options import capacity_option
+from boreal.command_line.given_options import not_empty
+from boreal.command_line.groups import Verbs
+from boreal.command_line.new_cluster_options import port_option
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.model.capacity import CapacityRange
 from boreal.model.regions import display_name, display_region
 from boreal.names import FIRST, MAX_INSTANCES
-from boreal_cli.capacity_options import capacity_option
-from boreal_cli.common import (
-    Verbs,
-    agree_to_slot_loss,
-    agrees,
-    data_dir_option,
-    not_empty,
-    place_of,
-)
-from boreal_cli.new_cluster_options import port_option
+from boreal_cli.common import agree_to_slot_loss, agrees, data_dir_option, place_of
 from boreal_cli.regions.options import region_name, round_trip_option
 
 _NAME = click.argument("name", required=False, callback=not_empty)

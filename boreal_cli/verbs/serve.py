@@ -7,22 +7,24 @@ from pathlib import Path
 
 import click
 
+from boreal.command_line.capacity_options import capacity_option
+from boreal.command_line.new_cluster_options import (
+    like_aurora_option,
+    locale_option,
+    version_option,
+)
 from boreal.local import cluster
 from boreal.local.exposure import EVERY_INTERFACE, Exposure
 from boreal.model.capacity import CapacityRange
 from boreal.names import ENVIRONMENT_PREFIX, HOST
-from boreal_cli.capacity_options import capacity_option
 from boreal_cli.common import data_dir_option
 from boreal_cli.rehearsal_options import silent_option, stale_dns_option
 from boreal_cli.verbs.fleet import (
     archive_option,
     engine_option,
     init_option,
-    like_aurora_option,
-    locale_option,
     readers_option,
     region_option,
-    version_option,
 )
 
 _PORT = click.IntRange(1, 65535)

@@ -11,10 +11,12 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from boreal.client.durations import Timeout
+from boreal.command_line.given_options import not_empty
+from boreal.command_line.groups import ListByDefault
 from boreal.errors import BadUsage
 from boreal.names import ZONE_NAMES
 from boreal.operations.interrupt import on_interrupt
-from boreal_cli.common import ListByDefault, data_dir_option, not_empty, place_of
+from boreal_cli.common import data_dir_option, place_of
 
 if TYPE_CHECKING:
     from boreal.client.control import Place
@@ -88,7 +90,8 @@ def list_(data_dir: Path, as_json: bool) -> None:
     import json
 
     from boreal.client.control import connect
-    from boreal_cli.storage import listing, view
+    from boreal.operations.storage import listing
+    from boreal_cli.storage import view
     from boreal_cli.table import room, show
 
     async def ask(place: Place) -> dict[str, Any]:
@@ -121,7 +124,7 @@ def add(data_dir: Path, zone: str | None) -> None:
     """
     import asyncio
 
-    from boreal_cli.storage import changes
+    from boreal.operations.storage import changes
     from boreal_cli.summary import Terminal
 
     place = _fleet(data_dir)
@@ -164,7 +167,7 @@ def drain(
     """
     import asyncio
 
-    from boreal_cli.storage import changes
+    from boreal.operations.storage import changes
 
     if cancel and (target or gone):
         raise BadUsage("--cancel cannot be combined with --to or --gone")
@@ -191,7 +194,7 @@ def replace(data_dir: Path, node: str, gone: bool, wait: bool, timeout_s: float)
     Examples:
       boreal storage replace sn-1
     """
-    from boreal_cli.storage import changes
+    from boreal.operations.storage import changes
     from boreal_cli.summary import Terminal
 
     place = _fleet(data_dir)
@@ -203,7 +206,7 @@ def _drain(
 ) -> None:
     import asyncio
 
-    from boreal_cli.storage import changes
+    from boreal.operations.storage import changes
     from boreal_cli.summary import Terminal
 
     with on_interrupt(lambda: "interrupted. Run the command again to continue"):
@@ -242,7 +245,8 @@ def scrub(
     import asyncio
     import json
 
-    from boreal_cli.storage import changes, view
+    from boreal.operations.storage import changes
+    from boreal_cli.storage import view
     from boreal_cli.storage.scrub import run
     from boreal_cli.table import room, show
 

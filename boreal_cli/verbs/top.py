@@ -7,8 +7,9 @@ from pathlib import Path
 import click
 
 from boreal.client.durations import Duration
+from boreal.command_line.given_options import not_empty
 from boreal.names import FIRST
-from boreal_cli.common import data_dir_option, not_empty, place_of
+from boreal_cli.common import data_dir_option, place_of
 
 BY = ("sql", "sql-text", "wait", "user", "host", "database", "application", "session-type")
 """The values of `--by`. They repeat the keys of `boreal.client.insights.DIMENSIONS`, so that other

@@ -8,8 +8,9 @@ from pathlib import Path
 import click
 
 from boreal.client.durations import Timeout
+from boreal.command_line.given_options import not_empty
 from boreal.errors import BadUsage
-from boreal_cli.common import cluster_option, data_dir_option, not_empty, place_of
+from boreal_cli.common import cluster_option, data_dir_option, place_of
 from boreal_cli.table import room, show
 from boreal_cli.version_options import untested_option
 
@@ -141,6 +142,7 @@ def upgrade(
     import asyncio
     import math
 
+    from boreal.operations.status import maintenance_json
     from boreal.rpc.generated.catalog_pb2 import UpgradeRequest
     from boreal_cli.summary import Terminal
     from boreal_cli.upgrades import builds, run, view
@@ -158,11 +160,11 @@ def upgrade(
     with run.explaining_interrupts():
         entry = asyncio.run(run.upgrade(place_of(data_dir), request, Terminal(err=as_json)))
     if as_json:
-        click.echo(json.dumps(view.to_json(entry), indent=2))
+        click.echo(json.dumps(maintenance_json(entry), indent=2))
     if not cancel:
         run.check_succeeded(entry)
     if not as_json:
-        click.echo(view.summary(view.to_json(entry)))
+        click.echo(view.summary(maintenance_json(entry)))
 
 
 @click.command()
@@ -193,7 +195,8 @@ def maintenance(
     """
     import asyncio
 
+    from boreal.operations.status import maintenance_json
     from boreal_cli.upgrades import run, view
 
-    found = view.to_json(asyncio.run(run.maintenance(place_of(data_dir), window, auto_upgrade)))
+    found = maintenance_json(asyncio.run(run.maintenance(place_of(data_dir), window, auto_upgrade)))
     click.echo(json.dumps(found, indent=2) if as_json else view.summary(found, window=True))

@@ -7,10 +7,12 @@ from typing import BinaryIO
 
 import click
 
+from boreal.command_line.given_options import not_empty
+from boreal.command_line.groups import Verbs
 from boreal.errors import BadUsage
 from boreal.local.cluster import ClusterConfig
 from boreal.names import FIRST
-from boreal_cli.common import Verbs, agrees, data_dir_option, not_empty, place_of, restart_option
+from boreal_cli.common import agrees, data_dir_option, place_of, restart_option
 
 _NAME = click.argument("name", required=False, callback=not_empty)
 _NO_WAIT = click.option(

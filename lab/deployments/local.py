@@ -16,12 +16,12 @@ from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.names import CONTROL, is_storage_node
+from boreal.operations import status
 from boreal.operations.reporter import Silent
 from boreal.operations.starting import Start
 from boreal.rpc.generated import control_pb2
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.urls import with_database
-from boreal_cli import status
 from lab.command import boreal
 from lab.deployments.control_connection import ControlConnection, Request, compare
 from lab.deployments.deployment import VerifyResult, damage_by_node

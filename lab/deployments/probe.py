@@ -14,9 +14,9 @@ from pathlib import Path
 
 from boreal.client.control import ControlClient, RemoteCluster, connect
 from boreal.errors import BorealError
+from boreal.operations import status
 from boreal.rpc.edge import error_to_wire
 from boreal.rpc.identity import Identity
-from boreal_cli import status
 from lab.deployments.control_connection import compare
 
 

@@ -9,8 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 from boreal.errors import BorealError, Refused, UnknownOutcome, Unreachable
 from boreal.operations.reporter import Silent
+from boreal.operations.storage import changes
 from boreal.rpc.generated.fleet_pb2 import ListNodesResponse, MembershipChange, NodeSummary
-from boreal_cli.storage import changes
 from lab.deployments.local import LocalDeployment
 from lab.faults.schedule import ScheduledFault
 from lab.faults.targets import Topology

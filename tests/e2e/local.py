@@ -21,9 +21,9 @@ from boreal.errors import NotWriter
 from boreal.local import cluster, ports
 from boreal.local.processes import LocalProcesses
 from boreal.names import CACHE_RECORD
+from boreal.operations import status
 from boreal.operations.pausing import resumed
 from boreal.rpc.generated import compute_pb2
-from boreal_cli import status
 from tests.support import sql
 from tests.support.command import run_boreal
 from tests.support.incidents import expect, fleet_logs

@@ -16,8 +16,8 @@ from boreal.errors import NotNow
 from boreal.local import allocation, cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.processes import LocalProcesses
+from boreal.operations import status
 from boreal.rpc.generated import compute_pb2, control_pb2
-from boreal_cli import status
 from tests.support.cli.kit import SLEEPER, Agent, Control, boreal, boreal_meanwhile, serving
 from tests.support.waiting import TIMEOUT_S
 

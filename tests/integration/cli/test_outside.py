@@ -16,13 +16,13 @@ from click.testing import CliRunner, Result
 
 from boreal.client.control import RemoteCluster, connect
 from boreal.names import HOST
+from boreal.operations.status import gather_by, to_json
 from boreal.rpc.edge import make_server
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.health import add_health
 from boreal.rpc.identity import Identity
 from boreal.security.certificates import issue
 from boreal_cli.main import main
-from boreal_cli.status import gather_by, to_json
 from tests.support.cli.kit import VOLUME, Control, add_control
 from tests.support.ports import free_ports
 

@@ -11,10 +11,10 @@ import click
 import pytest
 
 from boreal.local import allocation, cluster
+from boreal.operations.status import gather, to_json
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.types import format_lsn
-from boreal_cli.status import gather, to_json
 from boreal_cli.status_view import to_lines
 from boreal_cli.table import Line, painted
 from boreal_cli.watch import History, page, sparkline

@@ -13,11 +13,11 @@ from boreal.client.recovery_target import RecoveryTarget, parse
 from boreal.errors import BadUsage
 from boreal.local import aws
 from boreal.operations.reporter import Silent
+from boreal.operations.restore_windows import covers, ends
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, RestoreWindow
 from boreal.rpc.generated.replicator_pb2 import Backup, BackupListing
 from boreal.system import environment
 from boreal_cli.backups import choice, restore, view
-from boreal_cli.backups.windows import covers, ends
 
 _T0_US = 1_766_232_000_000_000
 

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, seed
 from hypothesis import strategies as st
 
-from boreal_cli.size import Mebibytes, Size, parse_bytes
+from boreal.command_line.size import Mebibytes, Size, parse_bytes
 
 
 @pytest.mark.parametrize(

@@ -20,9 +20,8 @@ from boreal.names import is_storage_node
 from boreal.operations.printable import printable
 from boreal.operations.reporter import Reporter
 from boreal.operations.starting import Start
+from boreal.operations.storage import listing
 from boreal.rpc.generated.fleet_pb2 import ListNodesResponse, NodeSummary
-from boreal_cli.backups.progress import progress_bar
-from boreal_cli.storage import listing
 
 _LASTING_S: Final = 10.0
 """How long a drain must wait for something before that is reported. Every one waits briefly."""
@@ -115,7 +114,7 @@ async def await_removed(
     """
     began, obstacle = time.monotonic(), _Obstacle(name, reporter)
     async with connect(place) as remote:
-        with progress_bar(in_bytes=True) as show:
+        with reporter.progress() as show:
             async for found in listing.follow(remote, goes_on(place, name), timeout_s):
                 node = listing.find(found, name)
                 if node is None or node.state == NodeSummary.REMOVED:

@@ -1,4 +1,4 @@
-"""`boreal status`: gathers the data and builds its JSON form, which status_view.py renders."""
+"""Gathers a cluster's status and builds its JSON form, for `boreal status` and the lab."""
 
 from __future__ import annotations
 
@@ -25,6 +25,7 @@ from boreal.local.cluster import ClusterConfig
 from boreal.local.process_record import ProcessState, ProcessStatus, look
 from boreal.model.disk_space import refuses_writes
 from boreal.model.identifiers import find_instance, identifier_of, zone_of
+from boreal.model.maintenance import DEFAULT_WINDOW
 from boreal.model.proxy_runtime import ProxySummary
 from boreal.names import (
     CONTROL,
@@ -36,11 +37,10 @@ from boreal.names import (
     by_number,
     is_storage_node,
 )
+from boreal.operations.restore_windows import state_json
 from boreal.rpc.generated import compute_pb2, control_pb2
-from boreal.rpc.generated.catalog_pb2 import CatalogEntry
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, Upgrade
 from boreal.types import format_lsn
-from boreal_cli.backups.windows import state_json
-from boreal_cli.upgrades import view as upgrades
 
 Json = dict[str, Any]
 
@@ -210,7 +210,7 @@ def to_json(found: Gathered) -> Json:
         "aws_records": {"error": status.aws_records_problem or None} if known else None,
         "restore": _restore(found.entry),
         "global": _membership(found),
-        "maintenance": upgrades.to_json(found.entry) if found.entry else None,
+        "maintenance": maintenance_json(found.entry) if found.entry else None,
         "volume": {
             "id": _volume_id(found) or None,
             "ready": status.volume_ready if known else None,
@@ -227,6 +227,37 @@ def to_json(found: Gathered) -> Json:
             if is_storage_node(name) and name not in found.nodes
         ],
         "compute": [_instance(found, member, vdl) for member in found.members],
+    }
+
+
+def maintenance_json(entry: CatalogEntry) -> Json:
+    """A cluster's version, maintenance window and upgrades in the stable JSON form for programs."""
+    spec, state = entry.spec, entry.state
+    pending, last = state.pending_upgrade, spec.upgrade
+    return {
+        "version": state.engine_version or None,
+        "source": spec.build.source or None,
+        "window": spec.maintenance_window or DEFAULT_WINDOW,
+        "auto_upgrade": spec.auto_minor_upgrade,
+        "pending": {
+            "version": pending.build.version,
+            "source": pending.build.source,
+            "window_unix_ms": pending.window_unix_ms,
+        }
+        if state.HasField("pending_upgrade")
+        else None,
+        "upgrade": {
+            "stage": Upgrade.Stage.Name(last.stage).lower(),
+            "from": last.former.version,
+            "to": last.target.version,
+            "step": last.step or None,
+            "error": last.error or None,
+            "automatic": last.automatic,
+            "snapshot": last.snapshot or None,
+            "warning": last.warning or None,
+        }
+        if last.stage
+        else None,
     }
 
 

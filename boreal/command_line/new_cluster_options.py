@@ -9,17 +9,37 @@ from typing import Any
 import click
 
 from boreal.client.durations import Duration
-from boreal.engines import POSTGRES, lookup
+from boreal.command_line.backup_options import retention_option
+from boreal.command_line.capacity_options import capacity_option
+from boreal.command_line.given_options import on_command_line, was_named
+from boreal.engines import POSTGRES, lookup, majors
 from boreal.errors import BadUsage
 from boreal.model.capacity import CapacityRange
 from boreal.names import ENGINE_TITLES
-from boreal_cli.backup_options import retention_option
-from boreal_cli.capacity_options import capacity_option
-from boreal_cli.common import on_command_line, was_named
-from boreal_cli.verbs.fleet import like_aurora_option, locale_option, version_option
 
 _PAUSE_S = 300
+_NEWEST_BUILD = majors.MAJORS[max(majors.MAJORS)].bundled
 
+version_option = click.option(
+    "--engine-version",
+    metavar="MAJOR",
+    help="Run this major version of PostgreSQL in a new cluster; Boreal supports "
+    f"{majors.LISTED}. For PostGIS, name a build such as {_NEWEST_BUILD}+postgis. For MySQL, "
+    "name the version of Aurora whose SQL it accepts: 3, a release such as 3.08.2, or 8.4.  "
+    f"[default: {majors.DEFAULT.number}, or 8.4]",
+)
+locale_option = click.option(
+    "--locale",
+    metavar="NAME",
+    help="Sort text by this locale in a new PostgreSQL cluster.  [default: Aurora's en_US.UTF-8]",
+)
+like_aurora_option = click.option(
+    "--like-aurora/--no-like-aurora",
+    default=None,
+    help="Choose whether the cluster refuses what Aurora refuses, or only logs it. This is the "
+    "setting boreal.like_aurora. `boreal up` also makes it the default for new clusters.  "
+    "[default: the fleet's, initially --like-aurora]",
+)
 port_option = click.option(
     "--port",
     type=click.IntRange(1, 65534),

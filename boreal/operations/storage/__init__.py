@@ -1,0 +1,4 @@
+"""Lists, adds, drains and replaces storage nodes.
+
+Start reading at `changes.py`.
+"""
