@@ -45,12 +45,12 @@ from boreal.errors import BorealError, ProcessFailed
 from boreal.local import cluster
 from boreal.rpc.generated.control_pb2 import Event
 from lab.deployments.local import LocalDeployment
+from lab.deployments.roles import topology_of
 from lab.faults.journal import UndoAction
 from lab.faults.schedule import ScheduledFault
-from lab.faults_spec import Action, FaultKind
-from lab.history import Outcome
-from lab.roles import topology_of
+from lab.results.history import Outcome
 from lab.sessions import retrying
+from lab.spec.faults_spec import Action, FaultKind
 from lab.workloads.bank import Bank
 from lab.workloads.clients import Clients
 from lab.workloads.ledger_run import LedgerRun

@@ -37,8 +37,8 @@ from boreal.rpc import via
 from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import control_pb2, storage_pb2, storage_pb2_grpc
 from boreal.rpc.identity import Identity
-from lab import command
-from lab.cluster_fixture import discard
+from lab.deployments import command
+from lab.running.cluster_fixture import discard
 
 _DRAINED_BYTES = 64 * 1024
 """The unindexed WAL that counts as no backlog: an idle system's writes, or an incomplete record."""

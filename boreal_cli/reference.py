@@ -18,12 +18,12 @@ from typing import Final
 import click
 
 import lab.__main__
-import lab.rehearse
+import lab.rehearse.__main__
 from boreal_cli.main import SECTIONS, main
 
 LAB_COMMANDS: Final[Mapping[str, click.Command]] = {
     "experiment": lab.__main__.main,
-    "rehearse": lab.rehearse.rehearse,
+    "rehearse": lab.rehearse.__main__.rehearse,
 }
 """The lab's commands, by the verb that passes its arguments on to each and shares its help."""
 

@@ -1,5 +1,6 @@
 """Fault-injection experiments: a YAML file names workloads, faults and expectations.
 
-`runner` runs an `experiment` on one of the `deployments`. The `workloads` record a `history` while
-`faults` are injected; the `checkers` turn it into a `result`, which `report` renders.
+`spec` parses the file, and `running` runs it on one of the `deployments`. The `workloads` use
+`sessions` or a user's `application`, and record a history while `faults` are injected. The
+`checkers` turn that into `results`, which `report` renders. `rehearse` is `boreal rehearse`.
 """

@@ -14,14 +14,15 @@ from boreal.command_line.groups import Verbs
 from boreal.errors import BadUsage, BorealError
 from boreal.names import ENGINE_TITLES
 from boreal.operations.interrupt import interrupt_on_termination
-from lab import artifacts, builtin_experiments, cluster_fixture, region_runner, runner
-from lab.deployment_options import AGAINST, DeploymentOptions, deployment_options
+from lab import builtin_experiments
 from lab.deployments import container_needs
 from lab.deployments.regions import GlobalDeployment
-from lab.display import Display
-from lab.experiment import Experiment
 from lab.faults import disk_image
-from lab.result import VerdictStatus
+from lab.results.result import VerdictStatus
+from lab.running import artifacts, cluster_fixture, region_runner, runner
+from lab.running.deployment_options import AGAINST, DeploymentOptions, deployment_options
+from lab.running.display import Display
+from lab.spec.experiment import Experiment
 
 _RESULTS = artifacts.DIRECTORY
 _MAX_SEEDS = 1_000_000

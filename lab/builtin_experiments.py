@@ -7,9 +7,9 @@ from pathlib import Path
 
 from boreal.errors import BadUsage
 from boreal.system import user_text
-from lab import runner
-from lab.document import MAX_CHARACTERS, suggestion
-from lab.experiment import Experiment, WorkloadSpec, parse
+from lab.running import runner
+from lab.spec.document import MAX_CHARACTERS, suggestion
+from lab.spec.experiment import Experiment, WorkloadSpec, parse
 from lab.workloads import KINDS
 from lab.workloads.group import workload
 

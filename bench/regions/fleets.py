@@ -10,10 +10,10 @@ from pathlib import Path
 from bench.harness import log
 from bench.workspace import make_workspace
 from boreal.model.regions import DEFAULT_REGION
-from lab.cluster_fixture import discard
 from lab.deployments import regions_setup
 from lab.deployments.regions import GlobalDeployment
-from lab.regions_spec import RegionsSpec
+from lab.running.cluster_fixture import discard
+from lab.spec.regions_spec import RegionsSpec
 
 PRIMARY, SECONDARY = DEFAULT_REGION, "us-east-2"
 

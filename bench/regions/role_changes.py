@@ -14,15 +14,15 @@ from typing import Any
 from rich.console import Console
 
 from bench.regions.fleets import PRIMARY, SECONDARY, Setup, two_regions
-from lab import artifacts, region_runner
 from lab.checkers import recovery_point
 from lab.checkers.expectation import acknowledged
 from lab.checkers.loss import items_written
-from lab.display import Display
-from lab.experiment import parse
 from lab.report.figures import stall_during
-from lab.result import Result, RoleChange, VerdictStatus
-from lab.runner import VOCABULARY
+from lab.results.result import Result, RoleChange, VerdictStatus
+from lab.running import artifacts, region_runner
+from lab.running.display import Display
+from lab.running.runner import VOCABULARY
+from lab.spec.experiment import parse
 
 _COMMON = """
 regions: {{primary: {primary}, secondaries: {{{secondary}: }}}}

@@ -18,8 +18,8 @@ from boreal.errors import ProcessFailed
 from boreal.names import REPLICATOR
 from boreal.types import parse_lsn
 from lab.deployments import regions_setup
+from lab.deployments.region_roles import member
 from lab.deployments.regions import GlobalDeployment
-from lab.region_roles import member
 
 _CATCH_UP_S = 120.0
 _POLL_S = 0.2

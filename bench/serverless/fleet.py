@@ -16,10 +16,10 @@ from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import ProcessFailed
 from boreal.local import cluster
 from boreal.model.capacity import CapacityRange
-from lab import command
+from lab.deployments import command
 from lab.deployments.control_connection import ControlConnection
 from lab.deployments.local import LocalDeployment
-from lab.roles import capacities
+from lab.deployments.roles import capacities
 
 INSTANCE = "db-1"
 TIMEOUT_S = 600.0

@@ -11,7 +11,7 @@ from bench.harness import log
 from bench.serverless.fleet import INSTANCE, TIMEOUT_S, Fleet, Measured
 from boreal.errors import BadUsage, ProcessFailed
 from boreal.model.capacity import CapacityRange
-from lab.history import Outcome
+from lab.results.history import Outcome
 from lab.sessions import connect
 from lab.workloads.clients import Clients
 from lab.workloads.scan import Scan

@@ -10,10 +10,10 @@ from typing import Any
 
 from rich.console import Console
 
-from lab import artifacts, cluster_fixture, runner
-from lab.display import Display
-from lab.experiment import Experiment, parse
-from lab.result import VerdictStatus
+from lab.results.result import VerdictStatus
+from lab.running import artifacts, cluster_fixture, runner
+from lab.running.display import Display
+from lab.spec.experiment import Experiment, parse
 
 MIN_MINUTES = 6
 """The shortest run, which has two waves: one for each kind of failover."""

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 from boreal.names import FORMER_BLUE
 from boreal.recovery.evidence import Observation, refusals
 from boreal.system.credential_faults import CredentialEvent
-from lab.result import Cause
+from lab.results.result import Cause
 
 _READ_ONLY = re.compile(r"in a read.only transaction|--(super-)?read-only option", re.IGNORECASE)
 _LOGIN_REFUSED = re.compile(r"authentication failed|Access denied for|password that was provided")

@@ -17,7 +17,7 @@ from typing import NamedTuple
 from lab.checkers.cycles import components, short_cycle
 from lab.checkers.dependencies import Dependency, Kind, dependencies, direct_anomalies, gather
 from lab.checkers.expectation import Expectation, Findings, by_workload, describe
-from lab.history import Operation
+from lab.results.history import Operation
 
 
 class _Level(IntEnum):

@@ -13,7 +13,7 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from lab.checkers.expectation import describe
-from lab.history import Operation, Outcome
+from lab.results.history import Operation, Outcome
 
 
 class Kind(IntEnum):

@@ -13,9 +13,9 @@ from lab.checkers.causes import (
     SESSIONS_STAY_ON_BLUE,
     likely_cause,
 )
-from lab.history import Operation, Outcome
-from lab.result import WARNING, Fault, Recovery, Span, Verdict
-from lab.roles import UNAVAILABLE, WRITER
+from lab.deployments.roles import UNAVAILABLE, WRITER
+from lab.results.history import Operation, Outcome
+from lab.results.result import WARNING, Fault, Recovery, Span, Verdict
 
 NAME = "errors-end"
 _AWAY_S = 30.0

@@ -8,8 +8,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar
 
-from lab.history import WATCH, Operation, Outcome
-from lab.result import Verdict, VerdictStatus
+from lab.results.history import WATCH, Operation, Outcome
+from lab.results.result import Verdict, VerdictStatus
 
 EVERY_KIND = frozenset(
     {"append", "bank", "ddl", "ledger", "register", "set", "scan", "versions", "script", "pgbench"}

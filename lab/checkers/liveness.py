@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
 from lab.checkers.expectation import EVERY_KIND, Expectation, Findings, acknowledged, by_workload
-from lab.history import Operation
+from lab.results.history import Operation
 
 _IDLE_S = 1.0
 """The gap between requests beyond which time is idle, not a stall.

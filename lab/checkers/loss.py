@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from lab.checkers.expectation import Expectation, Findings, by_workload, describe, unread_gap
-from lab.history import CLONE, END, Operation, Outcome
+from lab.results.history import CLONE, END, Operation, Outcome
 
 Item = tuple[int, int]
 """A written item: its key (a list, a client, or 0 for a set) and its value."""

@@ -14,9 +14,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise
 
-from lab.process_group import describe_exit
+from lab.application.process_group import describe_exit
 from lab.report.application_errors import last_lines
-from lab.result import WARNING, Verdict, VerdictStatus
+from lab.results.result import WARNING, Verdict, VerdictStatus
 
 LASTING_S = 1.0
 """How long a process must have run before the faults to be expected to survive them."""

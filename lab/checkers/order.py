@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from lab.checkers.expectation import Expectation, Findings, acknowledged, describe
-from lab.history import END, Operation
+from lab.results.history import END, Operation
 
 
 class _Observation(NamedTuple):

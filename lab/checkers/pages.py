@@ -9,7 +9,7 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from lab.checkers.expectation import Expectation, Findings, acknowledged, by_workload, describe
-from lab.history import Operation
+from lab.results.history import Operation
 
 _INTERNAL_ERROR = "XX"
 """The SQLSTATE class of corrupted data and indexes."""

@@ -13,8 +13,8 @@ from dataclasses import dataclass
 
 from lab.checkers.expectation import Findings, acknowledged, describe
 from lab.checkers.loss import items_shown, items_written
-from lab.history import END, Operation, Outcome
-from lab.result import Loss, RoleChange, Verdict, VerdictStatus
+from lab.results.history import END, Operation, Outcome
+from lab.results.result import Loss, RoleChange, Verdict, VerdictStatus
 
 NAME = "recovery-point"
 WORKLOADS = frozenset({"ledger", "set"})

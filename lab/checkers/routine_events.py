@@ -9,8 +9,8 @@ from typing import Final
 
 from boreal.client.capacity import RESUME_S
 from lab.checkers.causes import GIVES_UP_ON_A_RESUME, POOL_PREVENTS_THE_PAUSE, READS_ARE_STALE
-from lab.history import Operation, Outcome
-from lab.result import Recovery, Span, Verdict, VerdictStatus
+from lab.results.history import Operation, Outcome
+from lab.results.result import Recovery, Span, Verdict, VerdictStatus
 
 LAG_IS_TOLERATED: Final = "lag-is-tolerated"
 FIRST_REQUEST_IS_SERVED: Final = "first-request-is-served"

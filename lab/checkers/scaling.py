@@ -8,8 +8,8 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from lab.checkers.expectation import Findings, describe
-from lab.history import Operation, Outcome
-from lab.result import Fault, Samples, Verdict
+from lab.results.history import Operation, Outcome
+from lab.results.result import Fault, Samples, Verdict
 from lab.sessions.session import ROLLED_BACK
 
 NO_SESSION_DROPPED, CAPACITY_SCALES = "no-session-dropped", "capacity-scales"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from lab.checkers.expectation import Expectation, Findings, acknowledged, describe
-from lab.history import Operation
+from lab.results.history import Operation
 
 
 class ScansAreComplete(Expectation):

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from functools import reduce
 
 from lab.checkers.expectation import Expectation, Findings, acknowledged, by_workload, unread_gap
-from lab.history import END, Operation, Outcome
+from lab.results.history import END, Operation, Outcome
 
 _State = frozenset[str]
 """A schema's state, as the DDL changes that it shows; empty if it does not exist."""

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 from boreal.errors import BadUsage
 from boreal.names import ENDPOINTS, FIRST
-from lab.command import run
+from lab.deployments.command import run
 from lab.deployments.containers import SQL_PORT, ContainerDeployment
 from lab.deployments.exec_session import ContainerShell
 

@@ -8,8 +8,8 @@ from typing import Final
 
 from boreal.errors import BadUsage
 from boreal.names import CONTROL, ENDPOINTS, INSTANCE_NAMES, is_storage_node
-from lab.experiment import NO_SERVER_CRASHED, STORAGE_IS_INTACT, Experiment
-from lab.faults_spec import (
+from lab.spec.experiment import NO_SERVER_CRASHED, STORAGE_IS_INTACT, Experiment
+from lab.spec.faults_spec import (
     CREDENTIAL_FAULTS,
     FLEET_CHANGES,
     PLANNED_CHANGES,

@@ -26,20 +26,20 @@ from boreal.names import CONTROL, DATABASE, ENDPOINTS, MASTER_USER, is_storage_n
 from boreal.rpc.edge import error_from_wire
 from boreal.rpc.generated import common_pb2, compute_pb2
 from boreal.urls import connection_string
-from lab.command import TIMEOUT_S, run
 from lab.deployments import container_needs
+from lab.deployments.command import TIMEOUT_S, run
 from lab.deployments.container_needs import CONTAINER_FAULTS, is_instance
 from lab.deployments.deployment import VerifyResult, damage_by_node
 from lab.deployments.exec_session import ContainerShell, ExecSession
+from lab.deployments.roles import Status, topology_of
+from lab.deployments.server_crashes import Crashes
 from lab.deployments.supervisors import Supervisors, concurrently
-from lab.experiment import Experiment
 from lab.faults import bits
 from lab.faults.journal import UndoAction
 from lab.faults.schedule import ScheduledFault
 from lab.faults.targets import Topology, choose
-from lab.faults_spec import NETWORK_FAULTS, FaultKind
-from lab.roles import Status, topology_of
-from lab.server_crashes import Crashes
+from lab.spec.experiment import Experiment
+from lab.spec.faults_spec import NETWORK_FAULTS, FaultKind
 
 SQL_PORT: Final = 5432
 """The database port inside the containers, for both engines."""

@@ -8,11 +8,11 @@ from pathlib import Path
 from typing import Protocol
 
 from boreal.rpc.generated import compute_pb2
+from lab.deployments.roles import Status
+from lab.deployments.server_crashes import Crashes
 from lab.faults.journal import UndoAction
 from lab.faults.schedule import ScheduledFault
 from lab.faults.targets import Topology
-from lab.roles import Status
-from lab.server_crashes import Crashes
 
 VerifyResult = tuple[list[str], compute_pb2.VerifySummary | None]
 """The result of comparing pages: a description of each page that differs, and the totals."""

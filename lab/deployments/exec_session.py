@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from boreal.errors import ProcessFailed
 from boreal.system.takeover import DIRECTORY_NAME, SUPERVISOR
-from lab.command import TIMEOUT_S
+from lab.deployments.command import TIMEOUT_S
 
 _CLOSE_S: Final = 5.0
 _OLD_IMAGE: Final = "Is its image as new as this command? `make image` builds it"

@@ -13,7 +13,7 @@ from boreal.concurrency.waiting import wait_until
 from boreal.errors import ProcessFailed
 from boreal.local.ports import free_ports, is_free
 from boreal.names import HOST
-from lab.command import run
+from lab.deployments.command import run
 from lab.deployments.containers import SQL_PORT, ContainerDeployment
 from lab.deployments.exec_session import ContainerShell
 

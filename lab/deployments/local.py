@@ -22,17 +22,17 @@ from boreal.operations.starting import Start
 from boreal.rpc.generated import control_pb2
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.urls import with_database
-from lab.command import boreal
+from lab.deployments.command import boreal
 from lab.deployments.control_connection import ControlConnection, Request, compare
 from lab.deployments.deployment import VerifyResult, damage_by_node
+from lab.deployments.roles import Status, topology_of
+from lab.deployments.server_crashes import Crashes, CrashLog
 from lab.faults import bits, clone, disks, network, signals
 from lab.faults.journal import UndoAction
 from lab.faults.network_rules import NetworkRules
 from lab.faults.schedule import ScheduledFault
 from lab.faults.targets import Topology, choose
-from lab.faults_spec import DISK_FAULTS, INSTANCE_FAULTS, NETWORK_FAULTS, FaultKind
-from lab.roles import Status, topology_of
-from lab.server_crashes import Crashes, CrashLog
+from lab.spec.faults_spec import DISK_FAULTS, INSTANCE_FAULTS, NETWORK_FAULTS, FaultKind
 
 
 class LocalDeployment:

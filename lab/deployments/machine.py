@@ -8,12 +8,12 @@ from contextlib import contextmanager
 
 from boreal.errors import Internal, ProcessFailed
 from boreal.local.cluster import ClusterConfig
-from lab.command import boreal
+from lab.deployments.command import boreal
 from lab.deployments.local import LocalDeployment
+from lab.deployments.roles import Status
 from lab.faults.clock import WallClock
 from lab.faults.disk_image import DiskImage
-from lab.faults_spec import Action, FaultKind
-from lab.roles import Status
+from lab.spec.faults_spec import Action, FaultKind
 
 
 class MachineDeployment(LocalDeployment):

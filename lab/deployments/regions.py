@@ -18,8 +18,8 @@ from boreal.local.processes import ProcessState
 from boreal.names import CONTROL, REPLICATOR
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.regions_pb2 import GlobalClusterState, RoleChange
-from lab import region_roles, roles
-from lab.command import boreal
+from lab.deployments import region_roles, roles
+from lab.deployments.command import boreal
 from lab.deployments.control_connection import ControlConnection
 from lab.deployments.local import LocalDeployment, signal_living
 from lab.faults import clone

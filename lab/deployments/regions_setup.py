@@ -9,12 +9,12 @@ from pathlib import Path
 from boreal.local.ports import free_ports
 from boreal.names import HOST
 from boreal.rpc.generated.regions_pb2 import Link
-from lab.command import boreal
+from lab.deployments.command import boreal
 from lab.deployments.control_connection import ControlConnection
 from lab.deployments.regions import GlobalDeployment
 from lab.faults import links
 from lab.faults.proxy import Route
-from lab.regions_spec import RegionsSpec
+from lab.spec.regions_spec import RegionsSpec
 
 
 @contextmanager

@@ -45,7 +45,7 @@ def scrub(command: Callable[..., str], nodes: Sequence[str]) -> None:
     """Have running storage nodes check and repair their data, and wait until they have finished.
 
     They retry by themselves what they cannot repair yet. `command` runs `boreal storage scrub`,
-    with the arguments of lab.command.run. Raises ProcessFailed if the control plane stays down, as
+    with the arguments of `command.run`. Raises ProcessFailed if the control plane stays down, as
     another fault may keep it.
     """
     why = "a node is silent"

@@ -14,19 +14,19 @@ from typing import Final, Self
 from boreal.local import cluster
 from boreal.names import FORMER_BLUE
 from boreal.testing import blue_green
-from lab.application import Application, as_tool
-from lab.application_spec import ApplicationSpec
+from lab.application.execution import Application, as_tool
+from lab.application.process_group import ProcessGroup, describe_exit, tail
 from lab.checkers import errors_end
 from lab.checkers.causes import LOCK_IS_HELD
 from lab.deployments.deployment import Deployment
-from lab.experiment import Experiment
-from lab.faults_spec import MAX_DURATION_S, Action, FaultKind
-from lab.history import Operation, Outcome
-from lab.lock_waits import LockWaits
-from lab.process_group import ProcessGroup, describe_exit, tail
-from lab.redaction import Redactor
-from lab.result import Cause, Fault, Verdict, VerdictStatus
+from lab.faults.lock_waits import LockWaits
+from lab.results.history import Operation, Outcome
+from lab.results.redaction import Redactor
+from lab.results.result import Cause, Fault, Verdict, VerdictStatus
 from lab.sessions import Session, SqlError, connect, retrying
+from lab.spec.application_spec import ApplicationSpec
+from lab.spec.experiment import Experiment
+from lab.spec.faults_spec import MAX_DURATION_S, Action, FaultKind
 
 COMMAND_SUCCEEDS: Final = "command-succeeds"
 _SAMPLE_S: Final = 0.2

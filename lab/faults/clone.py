@@ -9,8 +9,8 @@ from pathlib import Path
 
 from boreal.engines import POSTGRES
 from boreal.errors import ProcessFailed
-from lab.command import boreal
-from lab.history import CLONE, Operation
+from lab.deployments.command import boreal
+from lab.results.history import CLONE, Operation
 from lab.sessions import engine_of, retrying
 from lab.workloads import Workload
 

@@ -9,7 +9,7 @@ from boreal.errors import BorealError, Internal
 from boreal.operations import credentials
 from lab.deployments.deployment import Deployment
 from lab.deployments.local import LocalDeployment
-from lab.faults_spec import Action, FaultKind
+from lab.spec.faults_spec import Action, FaultKind
 
 
 def inject(

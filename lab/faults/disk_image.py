@@ -23,7 +23,7 @@ import psutil
 from boreal.concurrency.waiting import wait_until
 from boreal.errors import BadUsage, Internal, ProcessFailed
 from boreal.local import process_tree
-from lab.command import run
+from lab.deployments.command import run
 
 _SIZE_BYTES = 16 * 2**30
 """The size of the disk image. It is sparse, and filling the file system writes nothing to it."""

@@ -14,7 +14,7 @@ from boreal.rpc.generated.fleet_pb2 import ListNodesResponse, MembershipChange, 
 from lab.deployments.local import LocalDeployment
 from lab.faults.schedule import ScheduledFault
 from lab.faults.targets import Topology
-from lab.faults_spec import COPYING, STORAGE_NODE, ZONE_NAMES, FaultKind
+from lab.spec.faults_spec import COPYING, STORAGE_NODE, ZONE_NAMES, FaultKind
 
 _POLL_S = 0.1
 _RETRY_S = 1.0

@@ -16,13 +16,16 @@ from boreal.names import CONTROL
 from lab.deployments.deployment import Deployment
 from lab.deployments.local import LocalDeployment
 from lab.deployments.machine import MachineDeployment
+from lab.deployments.roles import topology_of
 from lab.faults import clone, credentials, slow_process
 from lab.faults.fleet_changes import FleetChanges
 from lab.faults.journal import Journal, UndoAction
 from lab.faults.routine_events import RoutineEvents
 from lab.faults.schedule import ScheduledFault
 from lab.faults.targets import Topology, choose
-from lab.faults_spec import (
+from lab.results.history import Operation
+from lab.results.result import Fault
+from lab.spec.faults_spec import (
     CREDENTIAL_FAULTS,
     DISK_FAULTS,
     FLEET,
@@ -35,9 +38,6 @@ from lab.faults_spec import (
     Action,
     FaultKind,
 )
-from lab.history import Operation
-from lab.result import Fault
-from lab.roles import topology_of
 from lab.workloads import Workload
 
 _FREEZES = {FaultKind.FREEZE, FaultKind.FREEZE_AGENT, FaultKind.FREEZE_SERVER}

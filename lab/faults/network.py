@@ -15,7 +15,7 @@ from boreal.rpc.via import VARIABLE
 from boreal_launcher import AS_MODULE
 from lab.faults.network_rules import NetworkRules, Rule
 from lab.faults.proxy import hosts, ports
-from lab.faults_spec import Action, FaultKind
+from lab.spec.faults_spec import Action, FaultKind
 
 _PROXY = "network"
 """The proxy's process name."""

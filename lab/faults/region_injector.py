@@ -16,9 +16,9 @@ from lab.faults.injector import TARGET_TIMEOUT_S, Injector, takes_effect
 from lab.faults.network_rules import NetworkRules
 from lab.faults.schedule import ScheduledFault
 from lab.faults.targets import choose_regions
-from lab.faults_spec import ROLE_CHANGES, Action, FaultKind
-from lab.regions_spec import PRIMARY
-from lab.result import Fault, RoleChange
+from lab.results.result import Fault, RoleChange
+from lab.spec.faults_spec import ROLE_CHANGES, Action, FaultKind
+from lab.spec.regions_spec import PRIMARY
 
 _POLL_S = 0.1
 

@@ -19,8 +19,8 @@ from boreal.rpc.generated.catalog_pb2 import ClusterState
 from lab.checkers.routine_events import ENOUGH_CHECKS, Pause, judge
 from lab.deployments.deployment import Deployment
 from lab.deployments.local import LocalDeployment
-from lab.faults_spec import Action, FaultKind
-from lab.result import Fault, Recovery, Span, Verdict
+from lab.results.result import Fault, Recovery, Span, Verdict
+from lab.spec.faults_spec import Action, FaultKind
 from lab.workloads.group import WorkloadGroup
 
 _POLL_S = 0.1

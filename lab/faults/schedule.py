@@ -6,7 +6,7 @@ import random
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from lab.faults_spec import FLEET_CHANGES, MIN_REMAINING_S, Action, FaultKind, Trigger
+from lab.spec.faults_spec import FLEET_CHANGES, MIN_REMAINING_S, Action, FaultKind, Trigger
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

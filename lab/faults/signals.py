@@ -13,7 +13,7 @@ from boreal.concurrency.waiting import wait_until
 from boreal.errors import BadUsage
 from boreal.local import process_tree
 from boreal.local.processes import LocalProcesses
-from lab.faults_spec import FaultKind
+from lab.spec.faults_spec import FaultKind
 
 _START_TIMEOUT_S = 10.0
 """How long a fault waits for the server in an instance that is restarting."""

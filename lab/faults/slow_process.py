@@ -12,7 +12,7 @@ import psutil
 
 from boreal.local import process_tree
 from boreal.local.processes import LocalProcesses
-from lab.faults_spec import Action
+from lab.spec.faults_spec import Action
 
 
 def hold(

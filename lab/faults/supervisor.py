@@ -28,13 +28,13 @@ from boreal.names import is_storage_node
 from boreal.system import libraries, takeover
 from boreal.system.files import allow_open_files
 from boreal_launcher import AS_MODULE
+from lab.deployments.server_crashes import CrashLog
 from lab.faults import bits, network, signals, slow_process
 from lab.faults.clock import PRELOAD, WallClock
 from lab.faults.egress_proxy import EgressProxy
 from lab.faults.journal import UndoAction
 from lab.faults.supervised_service import SupervisedService, adopting_orphans
-from lab.faults_spec import DISK_FAULTS, INSTANCE_FAULTS, Action, FaultKind
-from lab.server_crashes import CrashLog
+from lab.spec.faults_spec import DISK_FAULTS, INSTANCE_FAULTS, Action, FaultKind
 
 _POLL_S: Final = 0.2
 _READ_BYTES: Final = 64 * 1024

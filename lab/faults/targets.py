@@ -7,8 +7,16 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from boreal.names import ZONES
-from lab.faults_spec import NEW_NODE, READER, STORAGE_NODE, WRITER, WRITERS_ZONE, ZONE, ZONE_NAMES
-from lab.regions_spec import PRIMARY, SECONDARY
+from lab.spec.faults_spec import (
+    NEW_NODE,
+    READER,
+    STORAGE_NODE,
+    WRITER,
+    WRITERS_ZONE,
+    ZONE,
+    ZONE_NAMES,
+)
+from lab.spec.regions_spec import PRIMARY, SECONDARY
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -12,7 +12,7 @@ from lab.report.figures import Bucket, Figures, highest_values
 from lab.report.formatting import format_duration, number, truncate
 from lab.report.layout import Label, TimeAxis, logarithmic, place, steps, text_width
 from lab.report.markup import Markup, concat, element
-from lab.result import Regions, Result, Samples, Span
+from lab.results.result import Regions, Result, Samples, Span
 
 MAX_FAULTS: Final = 100
 MAX_INSTANCES: Final = 30

@@ -6,7 +6,7 @@ import json
 from dataclasses import asdict, replace
 
 from lab.report.figures import figures
-from lab.result import Result
+from lab.results.result import Result
 
 
 def as_json(result: Result) -> str:

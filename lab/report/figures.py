@@ -10,8 +10,8 @@ from itertools import accumulate, pairwise
 from statistics import median
 from typing import Final
 
-from lab.history import CLONE, SNAPSHOT, WATCH, Operation, Outcome
-from lab.result import Result, Span
+from lab.results.history import CLONE, SNAPSHOT, WATCH, Operation, Outcome
+from lab.results.result import Result, Span
 
 OTHERS: Final = "others"
 _WIDTHS_S: Final = (0.5, 1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600)

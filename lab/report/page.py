@@ -10,13 +10,13 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
-from lab.history import Operation, Outcome, is_command
 from lab.report.application_errors import frequent_errors
 from lab.report.charts import MAX_FAULTS, draw
 from lab.report.figures import Bucket, Figures, figures, highest_values, stall_during
 from lab.report.formatting import format_duration, format_time, number, truncate
 from lab.report.markup import Markup, concat, element
-from lab.result import Cause, Fault, Regions, Result, Span, Verdict, VerdictStatus
+from lab.results.history import Operation, Outcome, is_command
+from lab.results.result import Cause, Fault, Regions, Result, Span, Verdict, VerdictStatus
 
 _STYLE: Final = Markup(Path(__file__).with_name("page.css").read_text("utf-8"))
 _SCRIPT: Final = Markup(Path(__file__).with_name("page.js").read_text("utf-8"))

@@ -12,9 +12,9 @@ from math import inf
 from random import Random
 
 from boreal.errors import ProcessFailed
-from lab.history import Operation, Outcome
-from lab.rates import RateCurve
+from lab.results.history import Operation, Outcome
 from lab.sessions import Session, SqlError, connect, once_applied, retrying
+from lab.spec.rates import RateCurve
 from lab.workloads.ledger import Ledger
 from lab.workloads.workload import Step, TransactionError, Workload
 

@@ -17,9 +17,9 @@ from types import MappingProxyType
 from boreal.client.durations import parse_seconds
 from boreal.errors import BadUsage, Internal
 from boreal.operations.stored_writes import DEFAULT_TIMEOUT_S, new_ids
-from lab.history import COMMAND_STEP, Operation, Outcome
-from lab.process_group import SHELL, ProcessGroup, describe_exit, tail
-from lab.redaction import Redactor
+from lab.application.process_group import SHELL, ProcessGroup, describe_exit, tail
+from lab.results.history import COMMAND_STEP, Operation, Outcome
+from lab.results.redaction import Redactor
 from lab.sessions import Session
 from lab.workloads.workload import Step, Workload
 

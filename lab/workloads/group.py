@@ -10,11 +10,11 @@ from typing import Self
 
 from boreal.errors import BadUsage, ProcessFailed
 from lab.checkers.scaling import NO_SESSION_DROPPED
-from lab.display import Display
-from lab.experiment import Experiment, WorkloadSpec
-from lab.history import Operation, Outcome
-from lab.rates import RateCurve
+from lab.results.history import Operation, Outcome
+from lab.running.display import Display
 from lab.sessions import SqlError, connect, once_applied
+from lab.spec.experiment import Experiment, WorkloadSpec
+from lab.spec.rates import RateCurve
 from lab.workloads import KINDS, Workload
 from lab.workloads.clients import TIMEOUT_S, Clients, Watchers, final_reads
 from lab.workloads.command import Command, CommandClients

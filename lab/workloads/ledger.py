@@ -11,7 +11,7 @@ from random import Random
 from types import MappingProxyType
 from weakref import WeakSet
 
-from lab.history import WATCH
+from lab.results.history import WATCH
 from lab.sessions import Session, SqlError
 from lab.workloads.workload import Step, Workload
 

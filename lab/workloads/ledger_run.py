@@ -10,7 +10,7 @@ from typing import Self
 from boreal.concurrency.waiting import wait_until
 from boreal.errors import ProcessFailed
 from lab.checkers import EXPECTATIONS
-from lab.history import Operation, Outcome
+from lab.results.history import Operation, Outcome
 from lab.sessions import retrying
 from lab.workloads.clients import Clients, Watchers, final_reads
 from lab.workloads.ledger import Ledger

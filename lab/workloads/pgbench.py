@@ -17,7 +17,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from boreal.engines import POSTGRES
 from boreal.engines.postgres.installation import client_program
 from boreal.system.environment import for_client
-from lab.history import Operation, Outcome
+from lab.results.history import Operation, Outcome
 from lab.workloads.script import Script
 
 _ROUND_S = 2

@@ -7,7 +7,7 @@ from random import Random
 from types import MappingProxyType
 
 from boreal.errors import BadUsage
-from lab.history import Outcome
+from lab.results.history import Outcome
 from lab.sessions import Session, SqlError
 from lab.workloads.workload import Step, TransactionError, Workload
 

@@ -23,7 +23,7 @@ from typing import LiteralString
 
 from boreal.engines import POSTGRES
 from boreal.engines.postgres.wal_positions import FLUSH_LSN, REPLAY_LSN
-from lab.history import Outcome
+from lab.results.history import Outcome
 from lab.sessions import Session, SqlError
 from lab.workloads.indexes import HASH_STRIDE, INDEXES, SEARCH_SETTINGS
 from lab.workloads.scan import EVERY_INSTANCE_OPTION

@@ -11,7 +11,7 @@ from types import MappingProxyType
 from typing import Any, ClassVar, LiteralString
 
 from boreal.errors import BadUsage
-from lab.history import END, Operation, Outcome
+from lab.results.history import END, Operation, Outcome
 from lab.sessions import Session, SqlError
 
 Step = tuple[Any, ...]

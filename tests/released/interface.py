@@ -35,7 +35,7 @@ def commands():
     """The verbs and the manual's `python -m` targets, with their flags and variables."""
     yield from _command("boreal", import_module("boreal_cli.main").main)
     for name in ("control_plane", "lab", "lab.rehearse", "storage_node", "warehouse"):
-        module = import_module(name if "." in name else f"{name}.__main__")
+        module = import_module(f"{name}.__main__")
         yield from _command(f"python -m {name}", module.main)
 
 

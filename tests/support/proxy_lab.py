@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from rich.console import Console
 
-from lab import builtin_experiments, runner
+from lab import builtin_experiments
 from lab.deployments.local import LocalDeployment
-from lab.display import Display
-from lab.result import VerdictStatus
+from lab.results.result import VerdictStatus
+from lab.running import runner
+from lab.running.display import Display
 
 _EXPERIMENT = """\
 cluster: {readers: 1}

@@ -17,7 +17,7 @@ from boreal.local.processes import LocalProcesses
 from boreal.rpc.generated import storage_pb2
 from boreal.types import parse_lsn
 from lab.faults.signals import inject
-from lab.faults_spec import FaultKind
+from lab.spec.faults_spec import FaultKind
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.local import LocalCluster
 from tests.support.waiting import TIMEOUT_S, until

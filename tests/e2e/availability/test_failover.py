@@ -17,7 +17,7 @@ import pytest
 from boreal.local.processes import LocalProcesses
 from boreal.rpc.generated import compute_pb2
 from lab.faults.signals import inject
-from lab.faults_spec import FaultKind
+from lab.spec.faults_spec import FaultKind
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.local import LocalCluster
 from tests.e2e.roles import ask_control, await_feedback, await_replay, settled

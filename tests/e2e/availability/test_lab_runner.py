@@ -17,7 +17,7 @@ import pytest
 from boreal.local.process_record import ProcessState
 from boreal.local.processes import LocalProcesses
 from boreal.rpc.via import VARIABLE
-from lab.history import CLONE, END, WATCH, from_lines
+from lab.results.history import CLONE, END, WATCH, from_lines
 from tests.e2e.local import LocalCluster
 from tests.e2e.verifying import verify
 from tests.support.command import BOREAL

@@ -17,7 +17,7 @@ import pytest
 
 from boreal.local import aws
 from boreal.testing import Cluster
-from lab.scenarios import SCENARIOS
+from lab.rehearse.scenarios import SCENARIOS
 from tests.released.json_fields import check_fields
 from tests.support.aws_account import Account
 from tests.support.command import BOREAL

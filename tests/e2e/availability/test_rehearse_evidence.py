@@ -11,7 +11,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from lab.scenarios import SCENARIOS
+from lab.rehearse.scenarios import SCENARIOS
 from tests.support.lab.rehearsals import COUNTED, rehearsing
 from tests.support.services import needs
 

@@ -26,9 +26,9 @@ from compute_node.config import ADMIN
 from compute_node.engines.postgres.names import DATABASE
 from compute_node.engines.postgres.server import hot_pages
 from lab.checkers import EXPECTATIONS
-from lab.history import Outcome
-from lab.result import VerdictStatus
-from lab.server_crashes import CrashLog
+from lab.deployments.server_crashes import CrashLog
+from lab.results.history import Outcome
+from lab.results.result import VerdictStatus
 from lab.sessions import once_applied, retrying
 from lab.workloads.clients import Clients, final_reads
 from lab.workloads.versions import Versions

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from lab.history import CLONE, from_lines
+from lab.results.history import CLONE, from_lines
 from tests.e2e.mysql.cluster import MysqlCluster
 from tests.support.command import BOREAL
 from tests.support.waiting import TIMEOUT_S

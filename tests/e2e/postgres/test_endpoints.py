@@ -16,7 +16,7 @@ import pytest
 from boreal.local import process_tree
 from boreal.local.processes import LocalProcesses
 from lab.faults.signals import inject, postgres_processes
-from lab.faults_spec import FaultKind
+from lab.spec.faults_spec import FaultKind
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.local import LocalCluster
 from tests.e2e.roles import await_answer, settled

@@ -11,7 +11,7 @@ import subprocess
 
 import pytest
 
-from lab.history import END, SNAPSHOT, from_lines
+from lab.results.history import END, SNAPSHOT, from_lines
 from tests.support.command import BOREAL
 
 _PARTITION = """\

@@ -113,7 +113,7 @@ def test_a_failure_leaves_the_old_version_serving_and_says_why(sixteen, name):
     shop = sixteen
     contents = filled(shop)
 
-    # The rehearsal's dump has its snapshot before this commits, so only pg_upgrade fails.
+    # The trial restore's dump has its snapshot before this commits, so only pg_upgrade fails.
     with shop.connect() as late:
         late.execute("begin; create view stale as select buffers_backend from pg_stat_bgwriter")
         late.execute("lock table t")

@@ -1,6 +1,6 @@
 """Goal: a major upgrade keeps what the master user made, or is refused while the writer serves.
 
-Method: the checks, the rehearsal and pg_upgrade run on one server without a volume, from 16 to 18.
+Method: checks, trial restore and pg_upgrade run on one server without a volume, from 16 to 18.
 """
 
 import re
@@ -14,7 +14,10 @@ from boreal.errors import BadUsage
 from compute_node.engines.postgres import extension
 from compute_node.engines.postgres.major_upgrade import checks, preserved
 from compute_node.engines.postgres.major_upgrade.pg_upgrade import Workspace
-from compute_node.engines.postgres.major_upgrade.rehearsal import changed_sort_orders, rehearse
+from compute_node.engines.postgres.major_upgrade.trial_restore import (
+    changed_sort_orders,
+    try_restore,
+)
 from compute_node.engines.postgres.server import aurora_databases, catalog
 from tests.support.admin_sessions import admin_sessions
 from tests.support.prepared_postgres import prepared_postgres
@@ -214,14 +217,14 @@ async def test_json_is_converted_to_a_domain_as_before(postgres, target):
         assert master.execute("table flags").fetchall() == [("true",)]
 
 
-async def test_the_rehearsal_names_only_what_the_new_version_rejects(postgres, target):
+async def test_the_trial_restore_names_only_what_the_new_version_rejects(postgres, target):
     fine = "create view fine as select * from aurora_replica_status(), aurora_show_volume_status()"
     fine += ", aurora_stat_wait_type(), aurora_stat_dml_activity(5)"
     as_master(postgres, *SHARED, fine)
     stale = "create view stale as select buffers_backend from pg_stat_bgwriter"
     as_master(postgres, OBJECTS, stale, database=ODD)
     async with admin_sessions(postgres) as server:
-        reasons = await rehearse(postgres.config, server, target)
+        reasons = await try_restore(postgres.config, server, target)
     assert reasons == [
         (
             f"in database {ODD}, change or drop the view public.stale, "

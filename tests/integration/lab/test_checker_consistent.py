@@ -14,8 +14,8 @@ from hypothesis import strategies as some
 
 from lab.checkers import EXPECTATIONS
 from lab.checkers.cycles import components, short_cycle
-from lab.history import Operation, from_lines, to_lines
-from lab.result import VerdictStatus
+from lab.results.history import Operation, from_lines, to_lines
+from lab.results.result import VerdictStatus
 from tests.support.lab.histories import FAILED, LEVELS, UNKNOWN, names, operation, simulated
 
 judge = EXPECTATIONS["consistent"].judge

@@ -11,8 +11,8 @@ import pytest
 
 from lab.checkers import EXPECTATIONS
 from lab.checkers.expectation import EVERY_KIND
-from lab.history import Operation, Outcome
-from lab.result import Verdict, VerdictStatus
+from lab.results.history import Operation, Outcome
+from lab.results.result import Verdict, VerdictStatus
 from lab.workloads import KINDS
 from tests.support.lab.histories import FAILED, OK, UNKNOWN, operation
 

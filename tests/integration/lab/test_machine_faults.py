@@ -20,7 +20,7 @@ from boreal.system.files import write_atomic
 from lab.faults import disk_image, slow_process
 from lab.faults.clock import WallClock
 from lab.faults.disk_image import DiskImage
-from lab.faults_spec import Action, FaultKind
+from lab.spec.faults_spec import Action, FaultKind
 from tests.support.services import only_if
 from tests.support.waiting import TIMEOUT_S, until
 

@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 import lab.report
-from lab.history import Operation, Outcome
 from lab.report import as_json, render
-from lab.result import Fault, Result, Span, Verdict, VerdictStatus
+from lab.results.history import Operation, Outcome
+from lab.results.result import Fault, Result, Span, Verdict, VerdictStatus
 from tests.support.lab.report_example import example
 
 HOSTILE = "\"'><script>alert(1)</script><img src=x onerror=alert(1)>&lt;-->\x00\ud800\u202e"

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from lab.history import Operation, Outcome
 from lab.report.figures import OTHERS, Figures, figures
+from lab.results.history import Operation, Outcome
 from tests.support.lab.report_example import example
 
 

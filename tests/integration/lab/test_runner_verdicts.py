@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from lab import verdicts
-from lab.experiment import ExpectationSpec
-from lab.result import Fault, Span, VerdictStatus
-from lab.roles import roles, spans, topology_of, unhealthy
+from lab.deployments.roles import roles, spans, topology_of, unhealthy
+from lab.results import verdicts
+from lab.results.result import Fault, Span, VerdictStatus
+from lab.spec.experiment import ExpectationSpec
 
 
 def _status(**changes: dict[str, Any]) -> dict[str, Any]:

@@ -20,8 +20,8 @@ import pytest
 
 from boreal.errors import BadUsage
 from lab.checkers import EXPECTATIONS
-from lab.history import Outcome
-from lab.result import VerdictStatus
+from lab.results.history import Outcome
+from lab.results.result import VerdictStatus
 from lab.sessions import SqlError, connect, retrying
 from lab.workloads import KINDS, TransactionError
 from lab.workloads.indexes import INDEXES

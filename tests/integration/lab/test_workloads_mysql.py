@@ -16,7 +16,7 @@ import psutil
 import pytest
 
 from lab.checkers import EXPECTATIONS
-from lab.history import Outcome
+from lab.results.history import Outcome
 from lab.sessions import SqlError, connect, retrying
 from lab.workloads import KINDS, TransactionError
 from tests.support.lab.runs import Run, make

@@ -18,7 +18,7 @@ from boreal.operations.lifecycle import bring_up
 from boreal.operations.up_options import UpOptions
 from boreal.system import libraries
 from lab import builtin_experiments
-from lab.deployment_options import DeploymentOptions
+from lab.running.deployment_options import DeploymentOptions
 from tests.support.waiting import until
 
 PROBE = """

@@ -4,7 +4,7 @@ import json
 import subprocess
 from pathlib import Path
 
-from lab.verdicts import ENOUGH_HAPPENED
+from lab.results.verdicts import ENOUGH_HAPPENED
 from tests.support.command import BOREAL
 from tests.support.waiting import TIMEOUT_S
 

@@ -8,7 +8,7 @@ from itertools import count
 from random import Random
 from typing import Any
 
-from lab.history import Operation, Outcome
+from lab.results.history import Operation, Outcome
 
 OK, FAILED, UNKNOWN = Outcome.OK, Outcome.FAILED, Outcome.UNKNOWN
 LEVELS = ("read committed", "repeatable read", "serializable")

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from random import Random
 
-from lab.history import Operation, Outcome
-from lab.result import Fault, Result, Span, Verdict, VerdictStatus
+from lab.results.history import Operation, Outcome
+from lab.results.result import Fault, Result, Span, Verdict, VerdictStatus
 
 KILLED_S, PROMOTED_S, BACK_S = 1 / 3, 2.0, 6.0
 """When, as a part of the run, the writer dies; how long later there is another; it is a reader."""

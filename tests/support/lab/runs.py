@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from lab.checkers import EXPECTATIONS
-from lab.history import Operation, Outcome
-from lab.result import VerdictStatus
+from lab.results.history import Operation, Outcome
+from lab.results.result import VerdictStatus
 from lab.sessions import retrying
 from lab.workloads import KINDS, Workload
 from lab.workloads.clients import Clients

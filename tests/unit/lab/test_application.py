@@ -13,12 +13,15 @@ from click.testing import CliRunner
 from boreal.errors import BadUsage
 from boreal.local.cluster import CLUSTERS
 from lab import __main__ as experiment_command
-from lab import application, builtin_experiments, rehearse, verdicts
-from lab.application_spec import ApplicationSpec
-from lab.deployment_options import DeploymentOptions
-from lab.experiment import parse
-from lab.runner import VOCABULARY
-from lab.scenarios import SCENARIOS
+from lab import builtin_experiments
+from lab.application import execution
+from lab.rehearse import __main__ as rehearse
+from lab.rehearse.scenarios import SCENARIOS
+from lab.results import verdicts
+from lab.running.deployment_options import DeploymentOptions
+from lab.running.runner import VOCABULARY
+from lab.spec.application_spec import ApplicationSpec
+from lab.spec.experiment import parse
 from lab.workloads.command import Command
 from tests.support.lab.processes import is_running
 from tests.support.waiting import until
@@ -124,8 +127,8 @@ def test_every_check_runs(tmp_path, monkeypatch):
 
 
 def test_a_check_that_needs_no_application_is_refused(tmp_path, monkeypatch):
-    monkeypatch.setattr(application, "_PREDECESSOR_S", 0)
-    start = application.started(ApplicationSpec(run="true"), tmp_path, [_command("true")], print)
+    monkeypatch.setattr(execution, "_PREDECESSOR_S", 0)
+    start = execution.started(ApplicationSpec(run="true"), tmp_path, [_command("true")], print)
     with pytest.raises(BadUsage, match="succeeds before the application has started"), start:
         pytest.fail("the application was started")
 
@@ -148,7 +151,7 @@ def test_a_command_and_its_child_end_when_the_lab_is_killed(tmp_path):
     file = tmp_path / "pids"
     command = f"sleep 600 & echo $$ $! > {file}; kill -KILL $PPID; wait"
     program = (
-        "import sys; from lab.process_group import SHELL, ProcessGroup\n"
+        "import sys; from lab.application.process_group import SHELL, ProcessGroup\n"
         "with ProcessGroup((*SHELL, sys.argv[1]), sys.stdout.buffer) as group: group.process.wait()"
     )
     lab = subprocess.run([sys.executable, "-c", program, command], check=False)

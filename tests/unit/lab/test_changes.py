@@ -7,13 +7,13 @@ import pytest
 
 from boreal.errors import BadUsage
 from lab.checkers.errors_end import last_fault_s
-from lab.experiment import parse
 from lab.faults.changes import longest_stall_s
-from lab.history import Operation, Outcome
-from lab.lock_waits import LockWaits
-from lab.result import Fault
-from lab.runner import VOCABULARY
+from lab.faults.lock_waits import LockWaits
+from lab.results.history import Operation, Outcome
+from lab.results.result import Fault
+from lab.running.runner import VOCABULARY
 from lab.sessions.session import LockWait
+from lab.spec.experiment import parse
 
 RUN = Fault(title="run", began_s=10, ended_s=20, hit=("command",), is_awaited=True)
 

@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 
 from lab.checkers import EXPECTATIONS
-from lab.history import Operation, Outcome
-from lab.result import VerdictStatus
-from lab.server_crashes import CrashLog
-from lab.verdicts import crashes_verdict
+from lab.deployments.server_crashes import CrashLog
+from lab.results.history import Operation, Outcome
+from lab.results.result import VerdictStatus
+from lab.results.verdicts import crashes_verdict
 
 
 def _at(asked_s, *step):

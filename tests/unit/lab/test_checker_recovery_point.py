@@ -11,8 +11,8 @@ from dataclasses import replace
 import pytest
 
 from lab.checkers.recovery_point import Snapshot, judge
-from lab.history import END, SNAPSHOT
-from lab.result import RoleChange, VerdictStatus
+from lab.results.history import END, SNAPSHOT
+from lab.results.result import RoleChange, VerdictStatus
 from tests.support.lab.histories import FAILED, OK, UNKNOWN, operation
 
 _OLD, _NEW = "us-west-2", "us-east-2"

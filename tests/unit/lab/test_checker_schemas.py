@@ -8,8 +8,8 @@ from __future__ import annotations
 import pytest
 
 from lab.checkers import EXPECTATIONS
-from lab.history import END
-from lab.result import VerdictStatus
+from lab.results.history import END
+from lab.results.result import VerdictStatus
 from tests.support.lab.histories import FAILED, OK, UNKNOWN, operation
 
 _FILLED = ["schema", "table", "fill"]

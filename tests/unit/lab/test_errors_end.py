@@ -16,7 +16,7 @@ from lab.checkers.causes import (
     WRAPPER_MISSES_THE_WRITER,
     WRITES_REACH_A_READER,
 )
-from lab.result import Fault, Span, VerdictStatus
+from lab.results.result import Fault, Span, VerdictStatus
 from tests.support.lab.histories import OK, UNKNOWN, operation
 
 _FAULTS = (Fault(title="kill writer", began_s=2, ended_s=3, hit=("db-1",)),)

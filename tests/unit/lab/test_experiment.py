@@ -12,12 +12,13 @@ import pytest
 from click.testing import CliRunner
 
 from boreal.errors import BadUsage
-from lab import builtin_experiments, document
+from lab import builtin_experiments
 from lab.__main__ import main
-from lab.deployment_options import DeploymentOptions
-from lab.experiment import ExpectationSpec, Experiment, parse
-from lab.faults_spec import Action, FaultKind
-from lab.runner import VOCABULARY, unsupported
+from lab.running.deployment_options import DeploymentOptions
+from lab.running.runner import VOCABULARY, unsupported
+from lab.spec import document
+from lab.spec.experiment import ExpectationSpec, Experiment, parse
+from lab.spec.faults_spec import Action, FaultKind
 from lab.workloads.group import workload
 
 _BEGINNING = """\

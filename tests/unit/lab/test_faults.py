@@ -16,7 +16,7 @@ from lab.faults import bits
 from lab.faults.journal import Journal, UndoAction
 from lab.faults.schedule import plan
 from lab.faults.targets import Topology, choose
-from lab.faults_spec import Action, FaultKind, Trigger
+from lab.spec.faults_spec import Action, FaultKind, Trigger
 
 _ALL = Topology(
     writer="db-1",

@@ -6,9 +6,9 @@ Method: parse small files, and resolve target words in a topology written out by
 import pytest
 
 from boreal.errors import BadUsage
-from lab.experiment import Experiment, parse
 from lab.faults.targets import Topology, choose
-from lab.runner import VOCABULARY
+from lab.running.runner import VOCABULARY
+from lab.spec.experiment import Experiment, parse
 
 _MEMBERS = {"sn-7": "a", "sn-2": "a", "sn-3": "b", "sn-4": "b", "sn-5": "c", "sn-6": "c"}
 _GROWN = Topology(

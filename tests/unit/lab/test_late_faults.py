@@ -10,12 +10,13 @@ from types import SimpleNamespace
 import pytest
 from rich.console import Console
 
-from lab import runner, verdicts
-from lab.display import Display
-from lab.experiment import parse
 from lab.faults.injector import Injector
 from lab.faults.targets import Topology
-from lab.result import VerdictStatus
+from lab.results import verdicts
+from lab.results.result import VerdictStatus
+from lab.running import runner
+from lab.running.display import Display
+from lab.spec.experiment import parse
 
 _FILE = """
 duration: 30s

@@ -11,12 +11,12 @@ from pathlib import Path
 import psutil
 import pytest
 
-from lab import verdicts
+from lab.application.process_group import SHELL, ProcessGroup
+from lab.application.process_watch import ProcessWatch
 from lab.checkers.lost_processes import ProcessInfo, Snapshot, find_lost, is_complete, with_lost
-from lab.process_group import SHELL, ProcessGroup
-from lab.process_watch import ProcessWatch
-from lab.redaction import Redactor
-from lab.result import VerdictStatus
+from lab.results import verdicts
+from lab.results.redaction import Redactor
+from lab.results.result import VerdictStatus
 from tests.support.waiting import TIMEOUT_S, until
 
 _WEB = (1, "web", 0, 99)

@@ -12,15 +12,16 @@ import pytest
 
 from boreal.errors import BadUsage, UnknownOutcome
 from boreal.names import ZONES
-from lab import builtin_experiments, verdicts
+from lab import builtin_experiments
 from lab.deployments import kubernetes
 from lab.deployments.compose import Compose
 from lab.deployments.local import LocalDeployment
 from lab.faults import injector
 from lab.faults.injector import Injector
 from lab.faults.schedule import ScheduledFault
-from lab.faults_spec import Action, FaultKind
-from lab.result import VerdictStatus
+from lab.results import verdicts
+from lab.results.result import VerdictStatus
+from lab.spec.faults_spec import Action, FaultKind
 from tests.support.waiting import until
 
 _NAMES = ("control", "endpoints", "db-1", "db-4", *ZONES)

@@ -19,7 +19,7 @@ from boreal.names import HOST
 from lab.faults.network import rules
 from lab.faults.network_rules import NetworkRules, Rule, is_cut, lag_s
 from lab.faults.proxy import hosts, ports, serve
-from lab.faults_spec import Action, FaultKind
+from lab.spec.faults_spec import Action, FaultKind
 from tests.support.waiting import TIMEOUT_S, until_async
 
 _LONG = 1e12

@@ -12,7 +12,7 @@ import pytest
 
 from boreal.local import allocation, master_login
 from boreal.model.login import Login
-from lab.redaction import Redactor, redact
+from lab.results.redaction import Redactor, redact
 from lab.workloads.command import Command
 
 _SECRET = "k3y&<Zq>'7\\#%+é?w9Xv"

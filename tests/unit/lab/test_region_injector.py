@@ -13,13 +13,13 @@ import pytest
 from boreal.errors import NotNow, UnknownOutcome
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.regions_pb2 import RoleChange
-from lab.experiment import parse
 from lab.faults import injector
 from lab.faults.region_injector import RegionInjector
 from lab.faults.schedule import plan
 from lab.faults.targets import Topology
-from lab.region_runner import read_snapshots
-from lab.runner import VOCABULARY
+from lab.running.region_runner import read_snapshots
+from lab.running.runner import VOCABULARY
+from lab.spec.experiment import parse
 
 WEST, EAST = "us-west-2", "us-east-2"
 

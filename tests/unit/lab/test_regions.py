@@ -12,14 +12,15 @@ import pytest
 
 from boreal.errors import BadUsage
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, GlobalClusterState, MemberState
-from lab import builtin_experiments, region_roles
-from lab.deployment_options import DeploymentOptions
-from lab.experiment import parse
+from lab import builtin_experiments
+from lab.deployments import region_roles
 from lab.faults.schedule import plan
 from lab.faults.targets import choose_regions
 from lab.report import as_json, render
-from lab.result import Loss, Regions, Result, RoleChange, Span
-from lab.runner import VOCABULARY
+from lab.results.result import Loss, Regions, Result, RoleChange, Span
+from lab.running.deployment_options import DeploymentOptions
+from lab.running.runner import VOCABULARY
+from lab.spec.experiment import parse
 from tests.support.lab.histories import operation
 
 _WEST, _EAST, _EUROPE = "us-west-2", "us-east-2", "eu-west-1"

@@ -10,9 +10,9 @@ from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
 from boreal_cli.main import main
 from boreal_cli.verbs.clusters import create
 from boreal_cli.verbs.exec import exec_
-from lab.proxy_pinning import pinning
 from lab.rehearse import rehearse
-from lab.rehearse_cluster import choose, where
+from lab.rehearse.cluster import choose, where
+from lab.rehearse.proxy_pinning import pinning
 
 OF_THE_API = {AWS_ATTRIBUTE: '{"master_username": "owner"}'}
 SHOP, MAIL = (

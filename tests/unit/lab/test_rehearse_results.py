@@ -10,13 +10,14 @@ from xml.etree import ElementTree
 import pytest
 from click.testing import CliRunner
 
-from lab import rehearse, stored_ids
+from lab.application import stored_ids
 from lab.checkers.causes import SESSIONS_HANG, WRITES_ARE_MISCOUNTED
-from lab.history import Operation, Outcome
-from lab.rehearse_results import as_junit, conclusion, outcome_of, with_failed_warnings
+from lab.rehearse.__main__ import main
+from lab.rehearse.results import as_junit, conclusion, outcome_of, with_failed_warnings
 from lab.report import render
-from lab.result import Recovery, Result, Verdict, VerdictStatus
-from lab.verdicts import application_verdict
+from lab.results.history import Operation, Outcome
+from lab.results.result import Recovery, Result, Verdict, VerdictStatus
+from lab.results.verdicts import application_verdict
 
 PASSED, FAILED, VOID = VerdictStatus
 _OUTPUT = """GET /1 200
@@ -79,7 +80,7 @@ def test_an_earlier_junit_file_does_not_survive_a_usage_error(tmp_path, monkeypa
     monkeypatch.chdir(tmp_path)
     Path("junit.xml").write_text("earlier")
     arguments = ["rehearse", wrong, "--junit=junit.xml", "--check=false", "--", "true"]
-    assert CliRunner().invoke(rehearse.main, arguments).exit_code
+    assert CliRunner().invoke(main, arguments).exit_code
     assert not Path("junit.xml").exists()
 
 

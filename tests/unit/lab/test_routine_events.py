@@ -10,8 +10,8 @@ from lab import builtin_experiments
 from lab.checkers import causes
 from lab.checkers.routine_events import Pause, judge
 from lab.deployments import container_needs
-from lab.history import Operation, Outcome
-from lab.result import Span
+from lab.results.history import Operation, Outcome
+from lab.results.result import Span
 
 _LAG = Span(title="lag readers", began_s=2, ended_s=5)
 

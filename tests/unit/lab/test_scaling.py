@@ -11,13 +11,14 @@ import pytest
 
 from bench.serverless import waves
 from boreal.errors import BadUsage
-from lab import runner, verdicts
 from lab.checkers import EXPECTATIONS, scaling
-from lab.experiment import parse
-from lab.rates import RateCurve
+from lab.deployments.roles import by_instance
 from lab.report.figures import figures
-from lab.result import Fault, VerdictStatus
-from lab.roles import by_instance
+from lab.results import verdicts
+from lab.results.result import Fault, VerdictStatus
+from lab.running import runner
+from lab.spec.experiment import parse
+from lab.spec.rates import RateCurve
 from tests.support.lab.histories import FAILED, operation
 from tests.support.lab.report_example import example
 

@@ -9,8 +9,8 @@ import pytest
 
 from boreal.operations import stored_writes
 from boreal.operations.stored_writes import await_stored, compare, new_ids
-from lab import stored_ids
-from lab.result import VerdictStatus
+from lab.application import stored_ids
+from lab.results.result import VerdictStatus
 from lab.workloads.command import Command
 
 

@@ -11,15 +11,16 @@ from rich.console import Console
 
 from boreal.rpc.generated.compute_pb2 import VerifySummary
 from boreal.security.key_options import keys_of
-from lab import evidence_gaps, runner, verdicts
-from lab.backup_check import restore_verdict
 from lab.checkers import scaling
 from lab.deployments.deployment import damage_by_node
 from lab.deployments.local import LocalDeployment
-from lab.experiment import parse
-from lab.faults_spec import FaultKind
-from lab.history import END, WATCH
-from lab.result import Fault, VerdictStatus
+from lab.results import evidence_gaps, verdicts
+from lab.results.history import END, WATCH
+from lab.results.result import Fault, VerdictStatus
+from lab.running import runner
+from lab.running.backup_check import restore_verdict
+from lab.spec.experiment import parse
+from lab.spec.faults_spec import FaultKind
 from lab.workloads import KINDS
 from storage_node.check.node import check_node
 from tests.support.lab.histories import FAILED, UNKNOWN, operation

@@ -1,6 +1,6 @@
 """Queries for the objects that stand in the way of a major upgrade, each with its remedy. Pure.
 
-They cover what a restore of the schema (`rehearsal`) cannot show: what pg_upgrade refuses by itself
+They cover what the schema's `trial_restore` cannot show: what pg_upgrade refuses by itself
 (src/bin/pg_upgrade/check.c), and what it would silently lose or change.
 """
 

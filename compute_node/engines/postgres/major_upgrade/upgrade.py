@@ -15,7 +15,7 @@ from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig
 from compute_node.engines.postgres.major_upgrade import checks, preserved
 from compute_node.engines.postgres.major_upgrade.conversion import Conversion
-from compute_node.engines.postgres.major_upgrade.rehearsal import rehearse
+from compute_node.engines.postgres.major_upgrade.trial_restore import try_restore
 from compute_node.engines.postgres.server.admin_session import AdminSessions
 from compute_node.storage.volume_client import VolumeClient
 
@@ -37,7 +37,7 @@ class MajorUpgrade:
         self._binaries = binaries
         self._server = server
         self._target: PostgresBinaries | None = None
-        self._rehearsing = asyncio.Lock()
+        self._trial_lock = asyncio.Lock()
         self._checked: tuple[checks.UserFiles, preserved.Preserved] | BorealError = Failed(
             "the writer could not be drained"
         )
@@ -51,8 +51,8 @@ class MajorUpgrade:
         try:
             await self._check()
             warning = await checks.warning(self._server, self._binaries, self._target)
-            async with self._rehearsing:  # a cancelled call may still be removing the workspace
-                reasons = await rehearse(self._config, self._server, self._target)
+            async with self._trial_lock:  # a cancelled call may still be removing the workspace
+                reasons = await try_restore(self._config, self._server, self._target)
         except psycopg.Error as error:
             raise NotNow(f"{_UNREADABLE}: {error}") from error
         except (ProcessFailed, OSError) as error:
