@@ -26,13 +26,15 @@ LOCAL_VERBS: Final[Mapping[str, str]] = {
     "restart": _instead("`docker restart NAME`", "`kubectl delete pod NAME`"),
     "pause": _instead("`docker pause NAME`", _FREEZE),
     "resume": _instead("`docker unpause NAME`", _FREEZE),
-    "exec": "In containers, run the endpoints that docs/aurora-endpoints.md describes",
+    "exec": "In containers, run the endpoints that `boreal docs aurora-endpoints` describes",
     "aws-env": _instead("`. deploy/secrets/aws.env`", "the aws.env that secrets.sh wrote"),
     "aws-keys": _SECRETS,
     "certificates": _SECRETS,
-    "rotate-key": "In containers, change the key file as docs/keys.md describes",
+    "rotate-key": "In containers, change the key file as `boreal docs keys` describes",
     "experiment": _instead("`--against compose`", "`--against kubernetes`"),
-    "rehearse": "In containers, run `boreal experiment` with a `command` workload (docs/lab.md)",
+    "rehearse": (
+        "In containers, run `boreal experiment` with a `command` workload; see `boreal docs lab`"
+    ),
 }
 """The verbs that work only on a local fleet, each with what to use instead in containers.
 docs/deployments.md lists the same verbs.

@@ -93,6 +93,7 @@ SECTIONS = {
         "aws-keys": "aws.aws_keys",
         "health": "processes.health",
     },
+    "Get help": {"docs": "docs.docs"},
 }
 """The verbs by their heading in `--help`: each one's name, and where in `verbs/` it is defined."""
 _LOCAL_VERB_NAMES = ", ".join(LOCAL_VERBS)
@@ -152,6 +153,7 @@ def main(context: click.Context, control: str | None, tls_dir: Path | None, inse
       boreal up
       boreal psql
       boreal clone --help
+      boreal docs quickstart
     """
     verb = context.invoked_subcommand or ""
     if on_command_line(context, "control") and verb in LOCAL_VERBS:

@@ -1,8 +1,8 @@
 """`python -m boreal_cli.reference` prints docs/command-reference.md, from the help of each command.
 
 A command's help is plain text, of which three forms get markup. A paragraph that click does not
-wrap becomes a code block, and a shell session if its first line is `Examples:`. The path of a page
-of the manual becomes a link. The names of options and of environment variables become code.
+wrap becomes a code block, and a shell session if its first line is `Examples:`. The command
+`boreal docs PAGE` becomes a link. The names of options and of environment variables become code.
 
 The page must not depend on the user or on click's version, so click's own formatting is not used.
 """
@@ -31,8 +31,8 @@ _UNWRAPPED: Final = "\b\n"
 _EXAMPLES: Final = f"{_UNWRAPPED}Examples:\n"
 _DATA_DIR_DEFAULT: Final = "`~/.local/share/boreal`, or `/var/lib/boreal` for root"
 _MARKUP: Final = re.compile(
-    r"`[^`]*`"
-    r"|docs/(?P<page>[\w-]+\.md)"
+    r"`boreal docs (?P<page>[a-z][\w/-]*)(?P<anchor>#[\w-]+)?`"
+    r"|`[^`]*`"
     r"|(?P<code>(?<![\w-])--[a-z][\w=-]*|\$[A-Z_]+|(?<!\w)'[^']*'(?!\w)|\w+://[\w/@]*)"
 )
 _HEAD: Final = """\
@@ -142,7 +142,7 @@ def _option_item(option: click.Option) -> str:
 def _markdown(text: str) -> str:
     def marked(match: re.Match[str]) -> str:
         if match["page"]:
-            return f"[{match['page']}]({match['page']})"
+            return f"[{match[0]}]({match['page']}.md{match['anchor'] or ''})"
         return f"`{match[0]}`" if match["code"] else match[0]
 
     return _MARKUP.sub(marked, text)

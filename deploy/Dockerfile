@@ -16,6 +16,7 @@ COPY compute_node/ compute_node/
 COPY control_plane/ control_plane/
 COPY data_import/ data_import/
 COPY db_proxy/ db_proxy/
+COPY docs/ docs/
 COPY kubernetes_operator/ kubernetes_operator/
 COPY lab/ lab/
 COPY storage_node/ storage_node/

@@ -35,7 +35,7 @@ def main() -> None:
     """Run fault-injection experiments and check their results.
 
     An experiment is a YAML file that describes workloads, the faults to inject while they run, and
-    the expectations that must hold. See docs/lab.md.
+    the expectations that must hold. See `boreal docs lab`.
 
     \b
     Examples:

@@ -30,7 +30,7 @@ _ONE_ADDRESS: Final = (
 )
 _ONE_ADDRESS_IN_STACK: Final = (
     "is served at one address, and a custom endpoint needs another. Start the Compose stack with "
-    "BOREAL_ADDRESSES=all, on a machine that has those addresses: see docs/compose-stack.md."
+    "BOREAL_ADDRESSES=all, on a machine that has those addresses: see `boreal docs compose-stack`."
 )
 
 

@@ -67,7 +67,8 @@ def config_parameters(given: Iterable[Mapping[str, str]]) -> dict[str, str]:
         if key not in _CONFIG:
             raise invalid(
                 f"Boreal has no config parameter {key[:80]!r}. It has {', '.join(_CONFIG)}. "
-                "Limits on time and memory are options of the warehouse: see docs/warehouse.md."
+                "Limits on time and memory are options of the warehouse: see "
+                "`boreal docs warehouse`."
             )
         if value.lower() not in map(str.lower, _CONFIG[key]):
             raise invalid(f"With Boreal {key} can only be {' or '.join(map(repr, _CONFIG[key]))}.")

@@ -69,7 +69,7 @@ class PublishedPorts:
         if not self.hosts:
             raise BadUsage(
                 "this deployment has no addresses for proxy endpoints; start the Compose stack "
-                "with BOREAL_ADDRESSES=all (docs/compose-stack.md), or give the AWS API "
+                "with BOREAL_ADDRESSES=all (`boreal docs compose-stack`), or give the AWS API "
                 "--proxy-hosts and --proxy-ports"
             )
         used = {each.listen_port for each in taken}

@@ -83,7 +83,7 @@ async def pause(place: Place, idle_within_s: float) -> None:
         if not await pause_if_idle(control, idle_within_s):
             raise NotNow(
                 f"the cluster did not pause, because it stayed in use for {idle_within_s:g} s. An "
-                "idle session is enough, so close the pool's; see docs/scaling.md"
+                "idle session is enough, so close the pool's; see `boreal docs scaling`"
             )
 
 

@@ -88,7 +88,9 @@ class Rehearsal:
         lines = (found.summary, *found.evidence, *found.warnings)
         if found.after_s is None or (found.warnings and fail_on_warning):
             cause = running.last_error if found.late_errors else None
-            raise AssertionError("; ".join(lines) + ". See docs/rehearse.md#results") from cause
+            raise AssertionError(
+                "; ".join(lines) + ". See `boreal docs rehearse#results`"
+            ) from cause
         for warning in found.warnings:
             warnings.warn(warning, stacklevel=2)
         if stored_ids is not None:

@@ -73,7 +73,7 @@ def choices_directory(place: Place, source: str) -> Path:
     if not isinstance(place, ClusterConfig):
         raise BadUsage(
             "that can be set only on the machine of a local fleet. In containers, set "
-            f"${DEFAULTS_VARIABLE} or build an image: see docs/extensions.md"
+            f"${DEFAULTS_VARIABLE} or build an image: see `boreal docs extensions`"
         )
     if builds.engine_of(source) != POSTGRES:
         raise BadUsage("that is for builds of PostgreSQL; `boreal up --mysql` chooses MySQL's")

@@ -38,7 +38,7 @@ def aws_env(data_dir: Path, like_aurora: bool | None, others: str | None) -> Non
 
     The first call starts Boreal's AWS API, and from then on `boreal up` starts it too. The same
     variables work for linked fleets on this machine: select one with the AWS CLI's --region option.
-    See docs/aws.md.
+    See `boreal docs aws`.
 
     \b
     Examples:

@@ -25,7 +25,7 @@ def backups() -> None:
     """List, verify and delete backups, and set their retention period.
 
     Backups are stored in the archive, which is an object store or a directory. Without a
-    subcommand, this runs `boreal backups list`. See docs/backups.md.
+    subcommand, this runs `boreal backups list`. See `boreal docs backups`.
 
     \b
     Examples:

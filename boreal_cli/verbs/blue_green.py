@@ -34,7 +34,7 @@ def blue_green() -> None:
 
     The existing cluster is called blue. Its copy, green, is kept current by replication, and can
     have a newer version, different settings or a different capacity. Without a subcommand, this
-    runs `boreal blue-green list`. See docs/blue-green.md.
+    runs `boreal blue-green list`. See `boreal docs blue-green`.
 
     \b
     Examples:

@@ -44,7 +44,7 @@ def capacity(
 
     Setting a cluster's first range makes all its instances serverless. The value `none` removes the
     range, and fixes the instances at its maximum. Changing the range does not restart any instance.
-    See docs/scaling.md.
+    See `boreal docs scaling`.
 
     \b
     Examples:

@@ -66,7 +66,7 @@ def backtrack(data_dir: Path, moment: RecoveryTarget, yes: bool) -> None:
 
     Later transactions are not deleted: you can get them back with another backtrack to a later
     point. Logical replication slots do not come back, so the command asks before it drops any.
-    Subscriptions are disabled. See docs/history.md.
+    Subscriptions are disabled. See `boreal docs history`.
 
     \b
     Examples:
@@ -90,7 +90,7 @@ def history(data_dir: Path, as_json: bool) -> None:
     """Show how far back a cluster can be backtracked or restored.
 
     The output covers the history on the storage nodes and the backup in the archive. See
-    docs/history.md.
+    `boreal docs history`.
 
     \b
     Examples:
@@ -173,7 +173,7 @@ def clone(
 
     NAME is the name of the new cluster; pass it as --cluster NAME to other commands. The clone
     shares each page with its source until one of them changes that page. The command waits until
-    the clone accepts connections, and prints its connection string. See docs/history.md.
+    the clone accepts connections, and prints its connection string. See `boreal docs history`.
 
     \b
     Examples:
@@ -249,7 +249,8 @@ def restore(
 
     NAME is the name of the new cluster. The source cluster is not changed. Without --archive, the
     data comes from the storage nodes if they still have it, and otherwise from the fleet's archive.
-    The command prints the new cluster's connection string. See docs/history.md and docs/backups.md.
+    The command prints the new cluster's connection string. See `boreal docs history` and
+    `boreal docs backups`.
 
     \b
     Examples:
@@ -314,7 +315,7 @@ def snapshot(
     afterwards.
 
     If the cluster is backed up or the fleet has an archive URL, the snapshot is also copied to the
-    archive, and the command waits for that. See docs/history.md.
+    archive, and the command waits for that. See `boreal docs history`.
 
     \b
     Examples:

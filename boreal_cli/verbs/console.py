@@ -38,7 +38,7 @@ def console(context: click.Context, data_dir: Path, port: int, host: str, no_ope
     """Run the web console until you press Ctrl-C.
 
     The command prints a login link that can be used once, and opens it in a browser. See
-    docs/console.md.
+    `boreal docs console`.
 
     \b
     Examples:

@@ -58,7 +58,7 @@ def cost(
     """Estimate what the measured usage would cost per month on Amazon Aurora.
 
     The estimate covers both storage types, Aurora Standard and Aurora I/O-Optimized. See
-    docs/cost.md.
+    `boreal docs cost`.
 
     \b
     Examples:

@@ -98,7 +98,7 @@ def exec_(
     COMMAND is the program and its arguments. It receives the endpoints in $DATABASE_URL and
     $DATABASE_READER_URL, and in the environment variables of the engine's own clients. It also
     receives the variables of `boreal aws-env`. The exit code is that of COMMAND. See
-    docs/aurora-endpoints.md.
+    `boreal docs aurora-endpoints`.
 
     \b
     Examples:

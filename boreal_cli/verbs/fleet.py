@@ -292,7 +292,7 @@ def up(
 
     Most options are remembered for later starts. Some of them apply only at the next start of the
     storage nodes or instances, and do not affect processes that are already running. See
-    docs/quickstart.md.
+    `boreal docs quickstart`.
 
     \b
     Examples:

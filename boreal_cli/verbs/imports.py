@@ -143,7 +143,7 @@ def import_(
     changes until you run the command with --finish.
 
     Without options, the command shows the stage and the replication lag of an unfinished import.
-    See docs/import.md.
+    See `boreal docs import`.
 
     \b
     Examples:

@@ -177,7 +177,7 @@ def verify(
     The command compares every page that the storage nodes build from the WAL with the server's own
     copy. It also compares the storage nodes with each other, and each reader's rows with the
     writer's. It reports each page or table that differs, and fails if it finds any. See
-    docs/durability.md.
+    `boreal docs durability`.
 
     \b
     Examples:

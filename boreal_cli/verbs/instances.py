@@ -33,7 +33,7 @@ from boreal_cli.common import cluster_option, place_of
 def add_reader(data_dir: Path, tier: int, capacity: str | None) -> None:
     """Add a reader instance to a cluster.
 
-    The command returns when the reader accepts queries. See docs/readers.md.
+    The command returns when the reader accepts queries. See `boreal docs readers`.
 
     \b
     Examples:
@@ -82,7 +82,7 @@ def failover(data_dir: Path, target: str) -> None:
 
     The command returns when the new writer accepts connections. Without --target, it promotes the
     reader with the lowest tier, and among those the one that has replayed the most WAL. See
-    docs/failover.md.
+    `boreal docs failover`.
 
     The usual endpoints hide most of a failover from clients. To see how your application would fare
     on Aurora, use `boreal rehearse`.

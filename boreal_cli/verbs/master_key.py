@@ -19,7 +19,7 @@ def rotate_key(data_dir: Path, file: Path) -> None:
     Afterwards, only the new key is needed to decrypt the fleet's volumes, snapshots and backups.
 
     If the fleet is running, its storage nodes are restarted one at a time. If the command is
-    interrupted, run it again. For containers, see docs/keys.md.
+    interrupted, run it again. For containers, see `boreal docs keys`.
 
     \b
     Examples:

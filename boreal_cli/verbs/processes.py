@@ -295,7 +295,7 @@ def certificates(directory: Path, names: tuple[str, ...], server_names: tuple[st
 
     Clients use DIRECTORY/ca.crt as their sslrootcert. Keep DIRECTORY/ca.key secret: anyone who has
     it can issue certificates that the fleet trusts. It is needed only to create certificates. See
-    docs/keys.md.
+    `boreal docs keys`.
 
     \b
     Examples:

@@ -30,7 +30,7 @@ def quota(data_dir: Path, clusters: int | None, snapshots: int | None, as_json: 
     """Show or change how many clusters and snapshots the fleet may have.
 
     Lowering a quota does not delete anything. For the resources that each cluster uses, see
-    docs/limits.md.
+    `boreal docs limits`.
 
     \b
     Examples:

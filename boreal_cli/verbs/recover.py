@@ -40,7 +40,7 @@ def recover(
     that is down.
 
     If the directory of the fleet's AWS API is lost, the secrets and IAM records are also recovered,
-    from the archive. See docs/durability.md.
+    from the archive. See `boreal docs durability`.
 
     \b
     Examples:

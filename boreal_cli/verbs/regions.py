@@ -34,7 +34,7 @@ def global_() -> None:
 
     Each region is a separate fleet. A global cluster consists of a primary cluster, which accepts
     writes, and read-only secondary clusters in linked regions. The quickest way to create one is
-    `boreal up --secondary-of`. See docs/global.md.
+    `boreal up --secondary-of`. See `boreal docs global`.
 
     \b
     Examples:

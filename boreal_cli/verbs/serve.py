@@ -121,8 +121,8 @@ def serve(
 
     Every option can also be set by an environment variable: for example, --aws-port by
     $BOREAL_AWS_PORT. The master password is random unless you set $BOREAL_MASTER_PASSWORD. The AWS
-    access key is random unless you set $BOREAL_ACCESS_KEY_ID and $BOREAL_SECRET_ACCESS_KEY.
-    See docs/one-container.md.
+    access key is random unless you set $BOREAL_ACCESS_KEY_ID and $BOREAL_SECRET_ACCESS_KEY. See
+    `boreal docs one-container`.
 
     \b
     Examples:

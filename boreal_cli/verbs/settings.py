@@ -31,7 +31,7 @@ def settings(
 
     Most changes take effect immediately. For the others, the list names the instances that need a
     restart. To keep the downtime short, restart the readers, run `boreal failover`, and then
-    restart the former writer. See docs/settings.md.
+    restart the former writer. See `boreal docs settings`.
 
     \b
     Examples:

@@ -208,7 +208,7 @@ psql = _client(
     "psql",
     """Run psql, connected to the cluster's writer as the master user.
 
-    ARGUMENTS are passed to psql. See docs/connecting.md.
+    ARGUMENTS are passed to psql. See `boreal docs connecting`.
 
     \b
     Examples:
@@ -262,7 +262,7 @@ pg_repack = _client(
     """Rewrite bloated tables online, with a pg_repack that matches the cluster's extension.
 
     ARGUMENTS are passed to pg_repack. As on Aurora, it needs `CREATE EXTENSION pg_repack` and
-    --no-superuser-check. See docs/extensions.md.
+    --no-superuser-check. See `boreal docs extensions`.
 
     \b
     Examples:
@@ -274,7 +274,7 @@ mysql = _client(
     "mysql",
     """Run the mysql client, connected to the cluster's writer as the master user.
 
-    ARGUMENTS are passed to mysql. See docs/mysql.md.
+    ARGUMENTS are passed to mysql. See `boreal docs mysql`.
 
     \b
     Examples:
@@ -304,7 +304,7 @@ def dsn(data_dir: Path, **target: Any) -> None:
     """Print a cluster's connection string, including the master password.
 
     By default it points to the writer endpoint, or to the reader endpoint if the cluster is in a
-    secondary region. See docs/connecting.md.
+    secondary region. See `boreal docs connecting`.
 
     \b
     Examples:

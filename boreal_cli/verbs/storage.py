@@ -58,8 +58,8 @@ def _fleet(data_dir: Path) -> Place:
 def storage() -> None:
     """List, add, drain, replace and scrub storage nodes.
 
-    The clusters stay available during these operations. Without a subcommand, this runs `boreal
-    storage list`. See docs/storage.md.
+    The clusters stay available during these operations. Without a subcommand, this runs
+    `boreal storage list`. See `boreal docs storage`.
 
     \b
     Examples:

@@ -79,7 +79,7 @@ def top(
 
     The load is the average number of active sessions, as Performance Insights measures it. With
     --control, first set the environment variables from that fleet's aws.env. See
-    docs/monitoring.md.
+    `boreal docs monitoring`.
 
     \b
     Examples:

@@ -46,8 +46,8 @@ def engines(
     `remove` takes BUILD off the list, but does not delete its files.
 
     BUILD is either a version such as 16.13 or 8.4.2, which is downloaded from conda-forge, or an
-    installation directory that contains the server's bin directory. See docs/upgrades.md and
-    docs/extensions.md.
+    installation directory that contains the server's bin directory. See `boreal docs upgrades` and
+    `boreal docs extensions`.
 
     \b
     Examples:
@@ -131,8 +131,8 @@ def upgrade(
 
     A minor upgrade restarts the readers and then performs a planned failover. A major upgrade stops
     the writer, takes a snapshot and runs pg_upgrade; use `boreal blue-green` to avoid that
-    downtime. If the upgrade fails, the cluster returns to its former version, and the command
-    exits with code 1. See docs/upgrades.md.
+    downtime. If the upgrade fails, the cluster returns to its former version, and the command exits
+    with code 1. See `boreal docs upgrades`.
 
     \b
     Examples:
@@ -186,7 +186,7 @@ def maintenance(
 ) -> None:
     """Show a cluster's version and pending upgrade, or change its maintenance window.
 
-    See docs/upgrades.md.
+    See `boreal docs upgrades`.
 
     \b
     Examples:

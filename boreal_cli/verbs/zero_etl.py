@@ -31,7 +31,7 @@ def integration() -> None:
     """Replicate a cluster's tables to the warehouse or to Iceberg tables (zero-ETL).
 
     With --control, first set the environment variables from that fleet's aws.env. See
-    docs/zero-etl.md.
+    `boreal docs zero-etl`.
 
     \b
     Examples:
@@ -261,7 +261,7 @@ def warehouse() -> None:
     """Query the analytical warehouse, and set its resource limits.
 
     The warehouse contains the tables that `boreal integration create` replicates. See
-    docs/warehouse.md.
+    `boreal docs warehouse`.
 
     \b
     Examples:

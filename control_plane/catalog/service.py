@@ -225,7 +225,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         """Have the endpoints pause a cluster once it is idle, until the call is cancelled."""
         entry = self.catalog.get(request.name)
         if why := why_never_paused(entry.spec):
-            raise BadUsage(f"{why}; see docs/scaling.md")
+            raise BadUsage(f"{why}; see `boreal docs scaling`")
         entry.admit(Operation.PAUSE)
         entry.pause_requests += 1
         entry.service.changed.notify()

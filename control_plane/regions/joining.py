@@ -79,7 +79,7 @@ class Joining:
         ):
             raise BadUsage(
                 f"the origin of {spec.name} is encrypted, and {self.region} has no master key; "
-                "see docs/keys.md"
+                "see `boreal docs keys`"
             )
         return spec
 

@@ -131,7 +131,7 @@ class RegionsService(regions_pb2_grpc.RegionsServicer):
         if not (self.members.port.address and self.members.port.authority):
             raise BadUsage(
                 f"{self.links.region} has no replication port: its replicator needs TLS and "
-                "--region-listen; see docs/global.md"
+                "--region-listen; see `boreal docs global`"
             )
         return self.members.port
 

@@ -127,5 +127,5 @@ class Runtime:
 
 _NO_RUNTIME = (
     "this control plane has no runtime, so it starts and stops nothing. With Docker Compose, "
-    "`make compose-up RUNTIME=docker` gives it one; see docs/compose-stack.md"
+    "`make compose-up RUNTIME=docker` gives it one; see `boreal docs compose-stack`"
 )

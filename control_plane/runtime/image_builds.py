@@ -24,7 +24,7 @@ class ImageBuilds(Builds):
     in_image = True
     how_to_add = (
         'To add one, deploy an image from `make image ENGINE_VERSIONS="VERSION ..."`; see '
-        "docs/upgrades.md"
+        "`boreal docs upgrades`"
     )
 
     def __init__(self, engine_dir: Path) -> None:

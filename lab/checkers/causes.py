@@ -25,7 +25,7 @@ WRITES_REACH_A_READER = Cause(
         "MySQL, on connecting: do (select 1 union select 2 from dual where @@innodb_read_only)",
         "any pool: limit the lifetime of connections to a few seconds",
     ),
-    manual="docs/connection-pools.md#writes-reach-a-reader",
+    manual="boreal docs connection-pools#writes-reach-a-reader",
 )
 SESSIONS_HANG = Cause(
     title="sessions hang",
@@ -37,7 +37,7 @@ SESSIONS_HANG = Cause(
         "node-postgres: query_timeout; mysql2: timeout; PyMySQL: read_timeout",
         "PHP on MySQL: mysqlnd.net_read_timeout",
     ),
-    manual="docs/connection-pools.md#sessions-hang",
+    manual="boreal docs connection-pools#sessions-hang",
 )
 SESSION_STATE_IS_LOST = Cause(
     title="a channel or lock is not taken again",
@@ -47,14 +47,14 @@ SESSION_STATE_IS_LOST = Cause(
         "a listener: reconnect to the writer, LISTEN, and then reload what you may have missed",
         "a lock's holder: query its session at intervals; after an error, stop and lock again",
     ),
-    manual="docs/rehearse.md#channels-and-locks",
+    manual="boreal docs rehearse#channels-and-locks",
 )
 READS_ARE_STALE = Cause(
     title="reads are stale",
     remedy="The application seems to expect its own writes at the reader endpoint, and Aurora's "
     "readers lag. Read at the writer whatever the same request or user has just written.",
     settings=("to find all such reads: boreal exec --reader-lag 100ms -- YOUR-TESTS",),
-    manual="docs/readers.md#testing-with-a-lag",
+    manual="boreal docs readers#testing-with-a-lag",
 )
 GIVES_UP_ON_A_RESUME = Cause(
     title="the application gives up on a resume",
@@ -65,21 +65,21 @@ GIVES_UP_ON_A_RESUME = Cause(
         "the Data API: repeat the call after DatabaseResumingException",
         "or keep the cluster running, with a minimum capacity of 0.5",
     ),
-    manual="docs/scaling.md#resuming",
+    manual="boreal docs scaling#resuming",
 )
 POOL_PREVENTS_THE_PAUSE = Cause(
     title="the pool prevents the pause",
     remedy="Any session keeps Aurora running, even an idle one, so the minimum capacity of 0 saves "
     "nothing. Have the pool close all its idle connections, and do not poll the database.",
     settings=("for the rehearsal, give the pool an idle timeout of at most 10 s",),
-    manual="docs/scaling.md#resuming",
+    manual="boreal docs scaling#resuming",
 )
 WRAPPER_MISSES_THE_WRITER = Cause(
     title="AWS's Python wrapper misses the new writer",
     remedy="Its default plugin, failover_v2, does not replace its monitor's connection when a "
     "promoted reader ends its sessions. Use the other failover plugin.",
     settings=('AwsWrapperConnection.connect(..., plugins="failover")',),
-    manual="docs/connecting.md#drivers-that-know-aurora",
+    manual="boreal docs connecting#drivers-that-know-aurora",
 )
 PASSWORD_IS_KEPT = Cause(
     title="the former password is kept",
@@ -90,14 +90,14 @@ PASSWORD_IS_KEPT = Cause(
         "SQLAlchemy: set the password in a do_connect listener",
         "node-postgres: give a function as the password",
     ),
-    manual="docs/connection-pools.md#credentials-change",
+    manual="boreal docs connection-pools#credentials-change",
 )
 TOKEN_IS_KEPT = Cause(
     title="an expired token is kept",
     remedy="The application logs in with an IAM token that it made earlier, and a token lasts 15 "
     "minutes. Make one for each new connection; that needs no call to AWS.",
     settings=PASSWORD_IS_KEPT.settings,
-    manual="docs/connection-pools.md#credentials-change",
+    manual="boreal docs connection-pools#credentials-change",
 )
 SESSIONS_STAY_ON_BLUE = Cause(
     title="sessions stay on the former blue cluster",
@@ -108,7 +108,7 @@ SESSIONS_STAY_ON_BLUE = Cause(
         "libpq: target_session_attrs=read-write, instead of `primary` or pg_is_in_recovery()",
         "MySQL, on connecting: test @@read_only as well as @@innodb_read_only",
     ),
-    manual="docs/connection-pools.md#sessions-stay-on-the-former-blue-cluster",
+    manual="boreal docs connection-pools#sessions-stay-on-the-former-blue-cluster",
 )
 WRITES_ARE_MISCOUNTED = Cause(
     title="a write is not stored exactly once",
@@ -119,7 +119,7 @@ WRITES_ARE_MISCOUNTED = Cause(
         "stored twice: give each write a unique key, and ignore a conflict on it",
         "only late: raise --stored-timeout",
     ),
-    manual="docs/rehearse.md#counting-your-writes",
+    manual="boreal docs rehearse#counting-your-writes",
 )
 LOCK_IS_HELD = Cause(
     title="a lock is held for long",
@@ -129,7 +129,7 @@ LOCK_IS_HELD = Cause(
         "PostgreSQL: idle_in_transaction_session_timeout, and lock_timeout in the migration",
         "MySQL: autocommit, and lock_wait_timeout in the migration",
     ),
-    manual="docs/rehearse.md#a-command-of-yours",
+    manual="boreal docs rehearse#a-command-of-yours",
 )
 
 

@@ -267,7 +267,7 @@ def rehearse(
     cluster commits its writes again. With --stored-ids, each write is also looked up.
 
     The exit code is 0 if the application recovered in every scenario, 1 if it did not, and 2 for a
-    usage error. See docs/rehearse.md.
+    usage error. See `boreal docs rehearse`.
 
     \b
     Examples:

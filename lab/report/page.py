@@ -20,9 +20,6 @@ from lab.results.result import Cause, Fault, Regions, Result, Span, Verdict, Ver
 
 _STYLE: Final = Markup(Path(__file__).with_name("page.css").read_text("utf-8"))
 _SCRIPT: Final = Markup(Path(__file__).with_name("page.js").read_text("utf-8"))
-_SOURCE: Final = Path(__file__).resolve().parents[2]
-_HAS_MANUAL: Final = (_SOURCE / "docs" / "lab.md").is_file()
-"""Whether the manual is there to link to. A checkout has it, and a wheel does not."""
 _POLICY: Final = (
     "default-src 'none'; style-src 'unsafe-inline'; "
     f"script-src 'sha256-{b64encode(sha256(_SCRIPT.encode()).digest()).decode()}'"
@@ -169,13 +166,12 @@ def _drawings(result: Result, found: Figures) -> Markup:
 
 
 def _cause(cause: Cause) -> Markup:
-    link = element("a", cause.manual, href=f"{_SOURCE.as_uri()}/{cause.manual}")
     return element(
         "section",
         element("h2", f"Cause: {cause.title}"),
         element("p", cause.remedy),
         element("ul", *(element("li", each) for each in cause.settings)),
-        element("p", "See ", link, ".") if _HAS_MANUAL else "",
+        element("p", "See ", element("code", cause.manual), "."),
     )
 
 

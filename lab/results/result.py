@@ -101,7 +101,7 @@ class Cause:
     settings: tuple[str, ...]
     """The settings that remove this cause, for each of the common database drivers."""
     manual: str
-    """The path and anchor, in a checkout, of the manual's section that explains this cause."""
+    """The `boreal docs` command that shows the manual's section about this cause."""
 
     def __str__(self) -> str:
         heading = f"{self.title[0].upper()}{self.title[1:]}: {self.remedy}"

@@ -76,6 +76,10 @@ def test_its_servers_load_the_packaged_extensions(image):
     assert inside(image, "bash", "-ec", script).count("wal2json") >= 2
 
 
+def test_it_has_the_manual(image):
+    assert "boreal docs connecting#" in inside(image, "boreal", "docs", "--search", "drivers")
+
+
 def test_it_stays_small(image):
     size_mb, _ = inside(image, "du", "-s", "--apparent-size", "-B1000000", "/opt/boreal").split()
     assert int(size_mb) < _MAX_MB, "remove what does not run, in deploy/prune.py"

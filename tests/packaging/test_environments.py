@@ -86,7 +86,12 @@ def test_the_wheel_takes_only_names_of_its_own(wheel):
     with urlopen(wheel) as file, zipfile.ZipFile(file) as archive:
         paths = [name.split("/") for name in archive.namelist()]
     assert [path for path in paths if not path[0].startswith("boreal")] == []
-    assert {path[1] for path in paths if path[0] == "boreal_packages"} == set(PRIVATE_PACKAGES)
+    assert {path[1] for path in paths if path[0] == "boreal_packages"} == {
+        *PRIVATE_PACKAGES,
+        "docs",
+    }
+    manual = {"/".join(path[1:]) for path in paths if path[1:2] == ["docs"]}
+    assert manual == {str(page.relative_to(ROOT)) for page in ROOT.glob("docs/**/*.md")}
     in_checkout = {each.parent.name for each in ROOT.glob("*/py.typed")}
     assert in_checkout == {*PRIVATE_PACKAGES, "boreal", "boreal_launcher"}
 

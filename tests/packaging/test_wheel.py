@@ -77,6 +77,10 @@ def test_an_installed_boreal_starts_and_has_its_extensions(user):
     assert "postgresql-17." in str(downloaded)
 
 
+def test_an_installed_boreal_searches_its_manual(user):
+    assert "boreal docs connecting#" in run("boreal", "docs", "--search", "drivers", **user)
+
+
 @pytest.mark.long
 def test_the_tutorial_runs(user):
     with running_fleet(user):

@@ -64,7 +64,7 @@ _REASONS: Final = (
     ),
     (r".*storage_engines?", "the volume stores InnoDB tables only"),
     (r".*encrypt.*|keyring.*", "the volume is encrypted instead"),
-    (r"ssl_.*|tls_.*", "instances use Boreal's certificates: see docs/connecting.md"),
+    (r"ssl_.*|tls_.*", "instances use Boreal's certificates: see `boreal docs connecting`"),
     (
         r".*(dir|directory|directories|_file|_path)|plugin.*|log_error|secure_file_priv",
         "an instance's files are where Boreal lays them out",
@@ -99,7 +99,7 @@ def refusal(name: str) -> str | None:
     """The reason why users may not change the setting `name`; None if they may."""
     if name in PARAMETERS:
         return None
-    return reason_for(name) or "it is not among the modifiable settings: see docs/settings.md"
+    return reason_for(name) or "it is not among the modifiable settings: see `boreal docs settings`"
 
 
 def reason_for(name: str) -> str | None:

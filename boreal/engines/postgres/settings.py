@@ -97,7 +97,7 @@ CRON_SETTINGS: Mapping[str, str] = MappingProxyType(
     {"cron.use_background_workers": "on", "cron.enable_superuser_jobs": "off"}
 )
 """The settings that instances add if they load pg_cron."""
-_OWN_BUILD = "Choose a build with it by `boreal engines default`: see docs/extensions.md"
+_OWN_BUILD = "Choose a build with it by `boreal engines default`: see `boreal docs extensions`"
 OPTIONAL_LIBRARIES = (
     *("rdsutils", "rds_casts", "rds_activity_stream", "aurora_compat", "apg_plan_mgmt"),
     *("aws_s3_native", "babelfishpg_tds", "pg_ad_mapping", "pg_columnmask", "writeforward"),
@@ -110,7 +110,7 @@ _ADDRESSES = "clients reach every instance at the endpoints, which must find it"
 _LOCAL_FILES = "the local files are a cache; durability is the storage nodes' work"
 _REPLAY = "an instance needs it to replay the volume's WAL"
 _WAL = "the volume stores the WAL"
-_TLS = "instances use Boreal's certificates: see docs/connecting.md"
+_TLS = "instances use Boreal's certificates: see `boreal docs connecting`"
 _PATHS = "an instance's files are where Boreal lays them out"
 _COMMITS = "it makes commits wait for four of six storage nodes"
 _CORRUPTION = "it would hide or cause corruption"

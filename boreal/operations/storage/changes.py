@@ -40,7 +40,7 @@ def where(place: Place) -> str:
 async def add(place: Place, zone: str, reporter: Reporter, *, replaces: str = "") -> StorageEntry:
     """Start a new node of a local fleet; return once it reports to the control plane."""
     if isinstance(place, RemoteCluster):
-        raise BadUsage(f"{_START_ELSEWHERE}. See docs/storage.md")
+        raise BadUsage(f"{_START_ELSEWHERE}. See `boreal docs storage`")
     began = time.monotonic()
     async with connect(place) as remote:
         taken = [node.name for node in (await listing.fetch(remote, place)).nodes]
@@ -63,7 +63,7 @@ async def replace(place: Place, name: str, reporter: Reporter, *, gone: bool = F
     if isinstance(place, RemoteCluster):
         raise BadUsage(
             f"{_START_ELSEWHERE}. Start one in the zone of {name[:80]}, then run `boreal storage "
-            f"drain {name[:80]}`. See docs/storage.md"
+            f"drain {name[:80]}`. See `boreal docs storage`"
         )
     async with connect(place) as remote:
         node = listing.named(await listing.fetch(remote, place), name)

@@ -129,8 +129,9 @@ refuse_like_aurora(const char *name, const char *object)
 	if (!aurora_refuses(name, object) || is_session_of_boreal())
 		return;
 	if (like_aurora)
-		ereport(ERROR, (errcode(rule->sqlstate), errmsg("%s", message_for(rule, object)),
-						errhint("Aurora refuses this. %s See docs/differences.md.", rule->remedy)));
+		ereport(ERROR,
+				(errcode(rule->sqlstate), errmsg("%s", message_for(rule, object)),
+				 errhint("Aurora refuses this. %s See `boreal docs differences`.", rule->remedy)));
 	if (pg_atomic_test_set_flag(rule->was_logged))
 		ereport(LOG_SERVER_ONLY,
 				(errmsg("Aurora would refuse this (%s): %s", name, message_for(rule, object)),

@@ -57,7 +57,7 @@ rds_settings_on_authenticated(Port *port, int status)
 						port->remote_host, port->user_name, port->database_name),
 				 errdetail("rds.force_ssl is on."),
 				 errhint("Connect with TLS, as by sslmode=require, or set the parameter "
-						 "rds.force_ssl to 0. See docs/connecting.md.")));
+						 "rds.force_ssl to 0. See `boreal docs connecting`.")));
 	if (!accepts_md5 && status != STATUS_EOF && used_md5(port))
 		ereport(FATAL,
 				(errcode(ERRCODE_INVALID_PASSWORD),

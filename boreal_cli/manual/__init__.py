@@ -1,0 +1,1 @@
+"""`boreal docs`: the pages of the manual, their search, and their display."""
