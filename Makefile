@@ -69,7 +69,7 @@ AUTHORITY = --authority="$(abspath $(SECRETS))/tls/ca.crt"
 .PHONY: install setup constraints lock-engines up down global-up global-down long long-status coverage chaos lab lab-mysql simulate differential oracle check format bench bench-mysql soak failover lag readers proto clean
 .PHONY: _install-core _install-dependencies _install-package _install-bytecode _install-engine _start-extras _download-builds
 .PHONY: image kubernetes wheels secrets compose-start compose-up compose-clone compose-down containers
-.PHONY: help docs arm large-volume compose-global-up compose-global-down
+.PHONY: help docs conformance arm large-volume compose-global-up compose-global-down
 
 ##@ Install
 
@@ -195,6 +195,9 @@ test-unit test-kubernetes test-packaging: setup  ## the suite in this directory 
 
 test-backups test-fleet test-imports test-monitoring test-regions test-serverless test-versions test-zero-etl: setup  ## the end-to-end tests of this feature
 	@$(PYTEST) tests/e2e/$(subst -,_,$(@:test-%=%)) $(ARGS)
+
+conformance: setup ## count the cases that get Aurora's answer, and the known differences
+	@$(BIN)/python -m tests.e2e.conformance $(ARGS)
 
 containers: setup  ## builds, runs, breaks and removes a cluster of containers
 	@$(PYTEST) tests/deploy $(ARGS)

@@ -12,6 +12,7 @@ OWNERS = """select datname, pg_get_userbyid(datdba), datallowconn, datacl::text 
     where datname in ('postgres', 'rdsadmin', 'template0', 'template1') order by 1"""
 
 
+@pytest.mark.conforms
 def test_the_databases_have_the_owners_and_privileges_of_auroras(aurora):
     assert aurora.query(OWNERS) == [
         ("postgres", MASTER, True, None),
@@ -22,6 +23,7 @@ def test_the_databases_have_the_owners_and_privileges_of_auroras(aurora):
 
 
 @pytest.mark.parametrize("reader", [False, True])
+@pytest.mark.conforms
 def test_a_login_to_rdsadmin_is_rejected(aurora, reader):
     rejected = r'pg_hba.conf rejects connection for host .* database "rdsadmin", SSL encryption'
     with pytest.raises(psycopg.OperationalError, match=rejected):
@@ -34,6 +36,7 @@ def test_with_the_opt_out_rdsadmin_is_a_name_like_any_other(plain):
     plain.query("drop database rdsadmin")
 
 
+@pytest.mark.conforms
 def test_only_a_monitoring_role_gets_the_size_of_rdsadmin(aurora):
     sizes = "select min(pg_database_size(oid)) > 0 from pg_database"
     assert aurora.query(sizes) == [(True,)]

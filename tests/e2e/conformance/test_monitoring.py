@@ -13,6 +13,7 @@ on_both = pytest.mark.parametrize("reader", [False, True], ids=["writer", "reade
 
 
 @on_both
+@pytest.mark.conforms
 def test_a_session_shows_its_tls(aurora, reader):
     aurora.query("set synchronous_commit = remote_apply; create extension if not exists sslinfo")
     for options, expected in (
@@ -41,6 +42,7 @@ def test_every_statistics_function_can_be_called(aurora, reader):
             assert found or name == "aurora_stat_logical_wal_cache"
 
 
+@pytest.mark.conforms
 def test_pg_proc_does_not_list_auroras_functions(aurora):
     with aurora.connect() as session, session.transaction(force_rollback=True):
         session.execute("create function public.aurora_mine() returns int return 1")
@@ -55,6 +57,7 @@ def test_pg_proc_does_not_list_auroras_functions(aurora):
         assert session.execute("select 'aurora_version'::regproc::oid > 0").fetchone() == (True,)
 
 
+@pytest.mark.conforms
 def test_the_functions_begin_with_the_columns_of_this_version(aurora):
     with aurora.connect() as session, session.transaction(force_rollback=True):
         session.execute("create extension if not exists pg_stat_statements")

@@ -53,12 +53,14 @@ def clone(rds, name, **group):
     )
 
 
+@pytest.mark.conforms
 def test_names_ignore_case(quartz):
     assert quartz.query(f"{LOCKS} FOR UPDATE") == [("TRIGGER_ACCESS",)]
     assert quartz.query(f"select @@{SETTING}") == [(1,)]
 
 
 @pytest.mark.expects("restart")
+@pytest.mark.conforms
 def test_a_later_change_is_refused(fleet, quartz):
     rds = quartz.rds
     with refused():

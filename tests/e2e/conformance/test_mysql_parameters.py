@@ -64,6 +64,7 @@ def _mismatches(cluster, reported):
         pytest.param("mysql_aurora_84", "8.4", "8.4.7", marks=pytest.mark.long),
     ],
 )
+@pytest.mark.conforms
 def test_the_server_has_every_value_of_the_default_group(
     request, clusters, *, fixture, major, version
 ):
@@ -74,6 +75,7 @@ def test_the_server_has_every_value_of_the_default_group(
     assert reported["sql_mode"] == "0"
 
 
+@pytest.mark.conforms
 def test_version_3_has_foreign_keys_to_any_key_and_truncates(mysql_aurora):
     tables = (
         "create table any_key (a char(2), key (a))",

@@ -58,6 +58,7 @@ def error_of(session, *statements):
         ((ALLOW, "set transaction isolation level read committed", "begin"), True),
     ],
 )
+@pytest.mark.conforms
 def test_read_committed_needs_auroras_variable(cluster, statements, sees_commit):
     with cluster.connect(reader=True) as session:
         before = run(session, *statements, COUNT)
@@ -65,6 +66,7 @@ def test_read_committed_needs_auroras_variable(cluster, statements, sees_commit)
         assert (run(session, COUNT) != before) == sees_commit
 
 
+@pytest.mark.conforms
 def test_a_consistent_snapshot_begins_at_once_at_any_level(cluster):
     with cluster.connect(reader=True) as session:
         before = run(session, level("read committed"), COUNT)
@@ -73,6 +75,7 @@ def test_a_consistent_snapshot_begins_at_once_at_any_level(cluster):
         assert run(session, COUNT) == before
 
 
+@pytest.mark.conforms
 def test_the_writer_honours_read_committed(cluster):
     with cluster.connect() as session:
         before = run(session, level("read committed"), "begin", COUNT)
@@ -80,6 +83,7 @@ def test_the_writer_honours_read_committed(cluster):
         assert run(session, COUNT) != before
 
 
+@pytest.mark.conforms
 def test_only_innodb_read_only_tells_a_reader(cluster):
     assert cluster.query(FLAGS) == [(0, 0, 0)]
     assert cluster.query(FLAGS, reader=True) == [(1, 0, 0)]
@@ -104,6 +108,7 @@ def test_a_reader_refuses_and_counts_every_write(cluster):
         assert int(run(session, refusals)[0][1]) == int(before) + len(writes)
 
 
+@pytest.mark.conforms
 def test_a_reader_refuses_only_temporary_tables_that_insist_on_innodb(cluster):
     create, strict = "create temporary table", "set sql_mode = 'NO_ENGINE_SUBSTITUTION'"
     refused = ("a (n int) engine = InnoDB", f"b engine 'innodb' as {COUNT}")
@@ -122,6 +127,7 @@ def test_a_reader_refuses_only_temporary_tables_that_insist_on_innodb(cluster):
             run(writer, strict, f"{create} {each}")
 
 
+@pytest.mark.conforms
 def test_ddl_ends_the_sessions_that_use_its_table_and_no_others(cluster):
     cluster.query("create table reader_busy (n int key) select 1 n")
     increment(cluster)
@@ -154,6 +160,7 @@ def test_a_lost_tls_session_fails_no_other_of_its_thread(cluster):
 
 
 @pytest.mark.parametrize("reader", [False, True])
+@pytest.mark.conforms
 def test_clients_see_no_replication(cluster, reader):
     with cluster.connect(reader=reader) as session, session.cursor() as cursor:
         assert cursor.execute("show replica status") == 0

@@ -19,6 +19,7 @@ VERSIONS = "select version(), aurora_version()"
 OF_3, OF_84 = [("8.0.39", "3.08.2")], [("8.4.7", "8.4.7")]
 
 
+@pytest.mark.conforms
 def test_each_endpoint_has_the_requested_version(mysql_aurora):
     for reader in (False, True):
         with mysql_aurora.connect(reader=reader) as session:
@@ -28,6 +29,7 @@ def test_each_endpoint_has_the_requested_version(mysql_aurora):
             assert rows(session, "select plugin from mysql.user where user = 'boreal'") == plugin
 
 
+@pytest.mark.conforms
 def test_a_reader_replays_the_ddl_of_80(mysql_aurora):
     for statement in (
         "create table manuals (manual int, key (manual))",

@@ -65,7 +65,7 @@ def _mismatches(cluster, reported):
     }
 
 
-@pytest.mark.parametrize("mode", ["aurora", "plain"])
+@pytest.mark.parametrize("mode", [pytest.param("aurora", marks=pytest.mark.conforms), "plain"])
 def test_the_server_has_every_value_of_the_default_group(request, clusters, major, mode):
     cluster, rds = request.getfixturevalue(mode), clusters.rds
     family = {"DBParameterGroupFamily": f"aurora-postgresql{major}"}
@@ -87,7 +87,7 @@ def test_the_server_has_every_value_of_the_default_group(request, clusters, majo
         assert _values(pages.search("EngineDefaults.Parameters")) == reported
 
 
-@pytest.mark.parametrize("mode", ["aurora", "plain"])
+@pytest.mark.parametrize("mode", [pytest.param("aurora", marks=pytest.mark.conforms), "plain"])
 @pytest.mark.usefixtures("major")
 def test_aurora_has_neither_logical_decoding_nor_prepared_transactions(request, mode):
     cluster = request.getfixturevalue(mode)
@@ -101,6 +101,7 @@ def test_aurora_has_neither_logical_decoding_nor_prepared_transactions(request, 
             list(map(session.execute, statements))
 
 
+@pytest.mark.conforms
 def test_aurora_needs_tls_from_version_17(aurora):
     if aurora.major < 17:
         aurora.connect(sslmode="disable").close()

@@ -15,6 +15,7 @@ from tests.support.waiting import until
 
 
 @pytest.mark.parametrize("refusal", REFUSALS, ids=lambda each: each.rule)
+@pytest.mark.conforms
 def test_an_example_of_the_table_fails_with_its_sqlstate(aurora, refusal):
     *before, refused = refusal.example.split("; ")
     with closing(aurora.connect(reader=refusal.on_reader)) as session:
@@ -25,6 +26,7 @@ def test_an_example_of_the_table_fails_with_its_sqlstate(aurora, refusal):
     assert raised.value.sqlstate == refusal.code
 
 
+@pytest.mark.conforms
 def test_a_change_stream_is_told_the_parameter_that_it_needs(aurora):
     with aurora.connect(replication="database") as stream:
         refused = stream.pgconn.exec_(b"CREATE_REPLICATION_SLOT mine TEMPORARY LOGICAL pgoutput")
@@ -38,11 +40,13 @@ def test_a_change_stream_cannot_connect_to_a_reader(aurora):
 
 
 @pytest.mark.parametrize("reader", [False, True])
+@pytest.mark.conforms
 def test_no_replication_of_boreals_own_is_listed(aurora, reader):
     for view in ("pg_stat_replication", "pg_replication_slots"):
         assert aurora.query(f"select * from {view}", reader=reader) == []
 
 
+@pytest.mark.conforms
 def test_rds_extensions_lists_only_what_aurora_offers(aurora):
     ((listed,),) = aurora.query("show rds.extensions")
     assert {"hstore"} < set(listed.split(", ")) <= set(OFFERED_EXTENSIONS)
