@@ -10,7 +10,7 @@ from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
 from boreal_cli.main import main
 from boreal_cli.verbs.clusters import create
 from boreal_cli.verbs.exec import exec_
-from lab.rehearse import rehearse
+from lab.rehearse.__main__ import rehearse
 from lab.rehearse.cluster import choose, where
 from lab.rehearse.proxy_pinning import pinning
 
