@@ -12,7 +12,7 @@ from boreal_cli.manual import pages
 
 _MAX_MATCHES: Final = 8
 _STOP_WORDS: Final = re.compile(
-    "an?|and|are|can|do|does|for|how|i|in|is|it|my|of|on|the|to|what|when|where|which|why|with"
+    "an?|and|are|can|do|does|for|how|i|in|is|it|my|of|on|the|to|what|when|which|why|with"
 )
 """Words of a question that say nothing about its subject."""
 _MARKUP: Final = re.compile(r"\[(?=[^]]*\]\()|\]\([^)]*\)|^```.*|^\|[-|]+$|[`|]|\*\*", re.MULTILINE)
