@@ -15,7 +15,7 @@ from enum import Enum
 from functools import lru_cache
 from typing import Any, Final
 
-from aws_api.iam.wildcards import Wildcards
+from aws_api.iam.wildcards import wildcards
 from aws_api.names import ACCOUNT
 from aws_api.wire.errors import AwsError
 
@@ -51,7 +51,7 @@ class Decision(Enum):
 class _Selection:
     """The patterns of a statement's `Action` or `Resource` element, or of its `Not` form."""
 
-    patterns: Wildcards
+    patterns: re.Pattern[str]
     negated: bool
 
     def covers(self, *names: str) -> bool:
@@ -93,7 +93,7 @@ class _SourceCondition:
         splits = _ARN_COLONS if self.operator.startswith("Arn") else 0
         patterns, parts = value.split(":", splits), actual.split(":", splits)
         return len(patterns) == len(parts) == splits + 1 and all(
-            Wildcards([pattern]).match(part) for pattern, part in zip(patterns, parts, strict=True)
+            wildcards([pattern]).match(part) for pattern, part in zip(patterns, parts, strict=True)
         )
 
 
@@ -255,7 +255,7 @@ def _statement(given: Mapping[str, Any], targets: _Selection | _Principals) -> S
             raise malformed(f"The action {each!r} must be * or SERVICE:NAME, such as rds:Stop*.")
     return Statement(
         allows=given["Effect"] == "Allow",
-        actions=_Selection(patterns=Wildcards(map(str.lower, actions)), negated=negated),
+        actions=_Selection(patterns=wildcards(map(str.lower, actions)), negated=negated),
         targets=targets,
     )
 
@@ -268,7 +268,7 @@ def _resources(statement: Mapping[str, Any]) -> _Selection:
         is_arn = each.startswith("arn:") and (each.count(":") >= _ARN_COLONS or each[-1] == "*")
         if each != "*" and not is_arn:
             raise malformed(f'Resource {each!r} must be in ARN format or "*".')
-    return _Selection(patterns=Wildcards(resources), negated=negated)
+    return _Selection(patterns=wildcards(resources), negated=negated)
 
 
 def _principals(statement: Mapping[str, Any]) -> Iterator[str]:

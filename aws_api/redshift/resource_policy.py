@@ -9,7 +9,7 @@ import json
 from collections.abc import Iterator
 from typing import Any, Final
 
-from aws_api.iam.wildcards import Wildcards
+from aws_api.iam.wildcards import wildcards
 from aws_api.names import ACCOUNT
 from aws_api.wire.errors import AwsError
 
@@ -48,7 +48,7 @@ def authorizes(document: str, source_arn: str) -> bool:
     return any(
         _AUTHORIZE in _texts(each["Action"])
         and all(
-            source_arn in values if operator == _EXACT else Wildcards(values).match(source_arn)
+            source_arn in values if operator == _EXACT else wildcards(values).match(source_arn)
             for operator, values in _conditions(each)
         )
         for each in _statements(document)

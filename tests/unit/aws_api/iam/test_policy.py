@@ -1,19 +1,18 @@
 """Goal: policies decide as AWS documents, and one that cannot be evaluated in full is refused.
 
-Method: tables of documents; wildcards against `fnmatch` on seeded random input.
+Method: tables of documents and of patterns.
 """
 
 from __future__ import annotations
 
 import json
 import random
-from fnmatch import fnmatchcase
 
 import pytest
 
 from aws_api.iam import policy
 from aws_api.iam.policy import Decision
-from aws_api.iam.wildcards import Wildcards
+from aws_api.iam.wildcards import wildcards
 from aws_api.wire.errors import AwsError
 from tests.support.aws_api.policies import allow, deny, document, trust
 
@@ -21,20 +20,21 @@ APP, PROD = (f"arn:aws:rds:us-west-2:111122223333:cluster:{name}" for name in ("
 STOP = "rds:StopDBCluster"
 
 
-def test_wildcards_match_as_fnmatch_does():
-    rng = random.Random(1)
-
-    def text(alphabet):
-        return "".join(rng.choices(alphabet, k=rng.randrange(7)))
-
-    for _ in range(3000):
-        patterns, given = [text("ab*?") for _ in range(rng.randrange(4))], text("aab*?c")
-        expected = any(fnmatchcase(given, each) for each in patterns)
-        assert Wildcards(patterns).match(given) == expected, (patterns, given)
+@pytest.mark.parametrize(
+    ("patterns", "matching", "others"),
+    [
+        ([], [], ["", "a"]),
+        (["a?c", "x*"], ["abc", "a\nc", "x", "x/y:z"], ["ac", "abcd", "abc\n", "Abc", "yx"]),
+        (["[ab]", "[!a]*"], ["[ab]", "[!a]c"], ["a", "b", "bc"]),
+        (["a.\\|("], ["a.\\|("], ["ab\\|(", "a.\\"]),
+    ],
+)
+def test_only_star_and_question_mark_are_wildcards(patterns, matching, others):
+    assert list(filter(wildcards(patterns).match, matching + others)) == matching
 
 
 def test_many_stars_need_no_backtracking():
-    assert not Wildcards(["*a?" * 600 + "b"]).match("a" * 2048)
+    assert not wildcards(["*a?" * 600 + "b"]).match("a" * 2048)
 
 
 @pytest.mark.parametrize(
