@@ -20,7 +20,8 @@ from boreal.observability import logs
 from boreal.rpc.edge import calling
 from boreal.rpc.generated import recovery_pb2_grpc
 from boreal.rpc.generated.recovery_pb2 import CatalogManifest, CopyPart, FetchCopyRequest
-from storage_node.disk import sync_directory, write_durably
+from boreal.system.files import sync_directory
+from storage_node.disk import write_durably
 
 _MANIFEST: Final = "manifest.1"
 _HASH_BYTES: Final = 32

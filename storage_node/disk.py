@@ -1,4 +1,4 @@
-"""Durable file operations: directory syncs, atomic replacement, and ENOSPC as DiskFull.
+"""Durable file operations: direct reads, atomic replacement, and ENOSPC as DiskFull.
 
 A failed fsync is reported only once. The kernel then marks the pages clean: they can be read, and
 the next fsync succeeds without writing them (see PostgreSQL's `data_sync_retry`). So fsync is never
@@ -19,7 +19,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from boreal.errors import BadUsage, DiskFull
-from boreal.system.files import make_private_directory
+from boreal.system.files import make_private_directory, sync_directory
 
 _NO_SPACE = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
 _DIRECT_ALIGNMENT_BYTES = 4096
@@ -100,15 +100,6 @@ def sync_file(path: Path) -> None:
     """Make a file's contents durable."""
     with path.open("rb", buffering=0) as file:
         os.fdatasync(file.fileno())
-
-
-def sync_directory(path: Path) -> None:
-    """Fsync a directory, which makes created, renamed and removed entries durable."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def write_durably(path: Path, data: bytes) -> None:

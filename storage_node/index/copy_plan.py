@@ -14,8 +14,9 @@ from typing import Final
 from google_crc32c import value
 
 from boreal.errors import CorruptData
+from boreal.system.files import sync_directory
 from boreal.types import Lsn, VolumeId
-from storage_node.disk import sync_directory, write_durably
+from storage_node.disk import write_durably
 
 _FILE: Final = "copy.plan"
 _FORMAT: Final = 1

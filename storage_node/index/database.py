@@ -21,7 +21,8 @@ import lmdb
 
 from boreal.errors import DiskFull
 from boreal.model.disk_space import Space
-from storage_node.disk import raising_disk_full, sync_directory
+from boreal.system.files import sync_directory
+from storage_node.disk import raising_disk_full
 
 MIN_MAP_BYTES: Final = 64 << 20
 _MAX_TABLES: Final = 8

@@ -10,7 +10,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from storage_node.disk import sync_directory, write_all
+from boreal.system.files import sync_directory
+from storage_node.disk import write_all
 
 SUFFIX: Final = ".images"
 LOCATION: Final = struct.Struct(">IIH")

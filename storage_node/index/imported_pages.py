@@ -28,8 +28,9 @@ from boreal.errors import (
     UnknownVolume,
 )
 from boreal.security.encryption import NO_CIPHER, VolumeCipher
+from boreal.system.files import sync_directory
 from boreal.types import Lsn, PageKey, RelationFork
-from storage_node.disk import raising_disk_full, sync_directory, sync_file
+from storage_node.disk import raising_disk_full, sync_file
 from storage_node.index.database import Database, raising_no_space
 from storage_node.index.entries import PAGE_KEY_BYTES, fork_key, fork_of_key, page_key
 from storage_node.index.image_format import ImageFormat, are_compressed_pages, split_pages

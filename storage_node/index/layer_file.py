@@ -23,8 +23,8 @@ from typing import Final, NamedTuple
 import google_crc32c
 
 from boreal.errors import CorruptData, DamagedIndex
+from boreal.system.files import sync_directory
 from boreal.types import Lsn
-from storage_node.disk import sync_directory
 from storage_node.index.entries import PAGE_KEY_BYTES
 from storage_node.index.layer import OpenLayer
 from storage_node.index.page_table import LISTED, address_of

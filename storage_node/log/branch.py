@@ -20,6 +20,7 @@ from boreal.errors import BelowLogStart
 from boreal.quorum import Lineage, SegmentState
 from boreal.rpc.generated import storage_pb2
 from boreal.security.encryption import NO_CIPHER, VolumeCipher
+from boreal.system.files import sync_directory
 from boreal.types import (
     WAL_SEGMENT_BYTES,
     Lsn,
@@ -28,7 +29,7 @@ from boreal.types import (
     wal_segment_start,
 )
 from storage_node.config import VolumeLayout
-from storage_node.disk import raising_disk_full, sync_directory, write_durably
+from storage_node.disk import raising_disk_full, write_durably
 from storage_node.log.segment import Segment
 from storage_node.log.segment_file import segment_suffix, sidecar_path
 from storage_node.log.state_file import Base, encode_state

@@ -31,8 +31,9 @@ from google_crc32c import value
 from boreal.errors import CorruptData, MalformedRequest, NoBundle, OversizeRequest
 from boreal.rpc.generated import storage_pb2
 from boreal.security.encryption import NO_CIPHER, VolumeCipher
+from boreal.system.files import sync_directory
 from boreal.types import KEPT_BUNDLES, Lsn, format_lsn
-from storage_node.disk import is_damage, sync_directory, write_durably
+from storage_node.disk import is_damage, write_durably
 from storage_node.log.retention import (
     THINNED_BYTES,
     BacktrackWindow,

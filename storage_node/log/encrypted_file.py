@@ -30,8 +30,9 @@ from typing import Final, NamedTuple, Self
 
 from boreal.errors import CorruptData, CorruptWal
 from boreal.security.encryption import OVERHEAD_BYTES, TAG_BYTES, VolumeCipher
+from boreal.system.files import sync_directory
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn, wal_file_name
-from storage_node.disk import Pread, sync_directory, write_all
+from storage_node.disk import Pread, write_all
 from storage_node.log.append_state import AppendState
 from storage_node.log.segment_file import SEGMENT_PAGES, ZEROS_AHEAD_BYTES
 from storage_node.native_cipher import cipher_address

@@ -8,8 +8,8 @@ from itertools import count
 from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import BorealError
 from boreal.observability import logs
+from boreal.system.files import sync_directory
 from boreal.types import VolumeId, format_lsn
-from storage_node.disk import sync_directory
 from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
 

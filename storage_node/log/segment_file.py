@@ -30,9 +30,10 @@ from typing import NamedTuple, Self
 from google_crc32c import extend, value
 
 from boreal.errors import CorruptData
+from boreal.system.files import sync_directory
 from boreal.system.shared_memory import mapped_address, words_of
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn, wal_file_name
-from storage_node.disk import sync_directory, write_all
+from storage_node.disk import write_all
 from storage_node.log.append_state import AppendState
 
 SEGMENT_PAGES = WAL_SEGMENT_BYTES // PAGE_BYTES

@@ -5,8 +5,9 @@ from __future__ import annotations
 import shutil
 
 from boreal.quorum import SegmentState
+from boreal.system.files import sync_directory
 from storage_node.config import VolumeLayout
-from storage_node.disk import raising_disk_full, sync_directory, write_durably
+from storage_node.disk import raising_disk_full, write_durably
 from storage_node.log.bundles import BundleStore
 from storage_node.log.state_file import VolumeMetadata, encode_state
 

@@ -18,6 +18,7 @@ from boreal.errors import CorruptData
 from boreal.observability import logs
 from boreal.quorum import Lineage
 from boreal.security.encryption import NO_CIPHER, VolumeCipher
+from boreal.system.files import sync_directory
 from boreal.types import (
     PAGE_BYTES,
     WAL_SEGMENT_BYTES,
@@ -27,7 +28,6 @@ from boreal.types import (
     wal_file_name,
     wal_segment_start,
 )
-from storage_node.disk import sync_directory
 from storage_node.log.append_state import AppendableFile
 from storage_node.log.compressed_file import SCRATCH_FILE, CompressedPages, is_compressed
 from storage_node.log.encrypted_file import EncryptedSegmentFile

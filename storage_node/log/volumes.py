@@ -21,9 +21,10 @@ from boreal.errors import (
 from boreal.model.disk_space import Space
 from boreal.observability import logs
 from boreal.quorum import Lineage, SegmentState
+from boreal.system.files import sync_directory
 from boreal.types import Epoch, Lsn, VolumeId
 from storage_node.config import StorageConfig
-from storage_node.disk import is_damage, raising_disk_full, sync_directory
+from storage_node.disk import is_damage, raising_disk_full
 from storage_node.log.retention import BacktrackWindow
 from storage_node.log.segment import Segment
 from storage_node.log.state_file import VolumeMetadata
