@@ -9,9 +9,10 @@ from typing import Any, Final
 from boreal.client.aws import AwsClient
 from boreal.client.durations import format_seconds
 from boreal.errors import BadUsage
+from boreal.model.plurals import counted
 from boreal_console.commands import Action, AwsCommand, Field
 from boreal_console.fleet import described, instances_of
-from boreal_console.formatting import UNKNOWN, counted, local_time
+from boreal_console.formatting import UNKNOWN, local_time
 from boreal_console.nodes import BAD, GOOD, IDLE, Child, Node, badge, card, node, offer, table
 
 Alarm = Mapping[str, Any]

@@ -29,11 +29,6 @@ def local_time(unix_s: float, form: str = "%Y-%m-%d %H:%M:%S") -> str:
     return datetime.fromtimestamp(unix_s, UTC).astimezone().strftime(form)
 
 
-def counted(count: int, noun: str) -> str:
-    """Format a count with its noun in the singular or plural: `1 row`, `2 rows`."""
-    return f"{count:,} {noun}{'' if count == 1 else 's'}"
-
-
 def sentence(message: str) -> str:
     """Capitalize an error's message, so that it can be shown by itself."""
     return message[:1].upper() + message[1:]

@@ -7,6 +7,7 @@ from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 from typing import Any, Final
 
+from boreal.model.plurals import counted
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, RestoreWindow
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -70,4 +71,4 @@ def state_json(entry: CatalogEntry | None) -> dict[str, Any] | None:
 
 def days(count: int) -> str:
     """Format a number of days, such as `1 day` or `7 days`."""
-    return f"{count} day{'' if count == 1 else 's'}"
+    return counted(count, "day")

@@ -10,6 +10,7 @@ from boreal.client.control import Place, connect, of_control_plane
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BadUsage, CorruptData, NotNow, UnknownOutcome
 from boreal.local.cluster import ClusterConfig
+from boreal.model.plurals import counted
 from boreal.operations.printable import printable
 from boreal.operations.restore_windows import days
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
@@ -77,7 +78,7 @@ async def verify(place: Place | None, url: str, name: str, key_file: Path | None
     if not last.done:
         raise UnknownOutcome(f"the check ended after {checked}; run it again")
     if problems:
-        raise CorruptData(f"{problems:,} problem{'' if problems == 1 else 's'} in {checked}")
+        raise CorruptData(f"{counted(problems, 'problem')} in {checked}")
     return f"{checked} checked: all are intact"
 
 

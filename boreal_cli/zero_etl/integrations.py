@@ -15,6 +15,7 @@ from boreal.client.integrations import FAILED, SYNCED, Integration, Table
 from boreal.client.warehouse import DEFAULT_WORKGROUP, quoted
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BadUsage, Failed, NotNow
+from boreal.model.plurals import counted
 from boreal.operations.interrupt import on_interrupt
 from boreal.operations.printable import printable
 from boreal_cli.backups.progress import progress_bar
@@ -74,10 +75,10 @@ def create(session: Session, request: Request, prepare: Callable[[], None], *, w
     with on_interrupt(lambda: f"interrupted. The first copy goes on; see `{status}`"):
         copied = _await_copy(session, created, terminal)
     states = [each.state for each in copied.tables]
-    synced = view.counted(states.count(SYNCED), "table")
+    synced = counted(states.count(SYNCED), "table")
     terminal.phase(f"copied {synced}", terminal.elapsed_s - created_s)
     if FAILED in states:
-        click.echo(f"\n{view.counted(states.count(FAILED), 'table')} cannot be replicated:")
+        click.echo(f"\n{counted(states.count(FAILED), 'table')} cannot be replicated:")
         show(view.tables(copied))
     elif not states:
         terminal.notice("no table matches yet; new ones are replicated when they are created")
@@ -119,7 +120,7 @@ def refresh(
             session.integrations.refresh(found, database, tables)
             count += len(tables)
     if count:
-        click.echo(f"copying {view.counted(count, 'table')} again. Follow it with: {status}")
+        click.echo(f"copying {counted(count, 'table')} again. Follow it with: {status}")
     else:
         click.echo("no table has failed; --table or --all copies others again")
 
@@ -194,7 +195,7 @@ def _await_copy(session: Session, created: Integration, terminal: Terminal) -> I
                 told = error
             if copying:
                 show_progress(
-                    f"copying the rows of {view.counted(copying, 'table')}",
+                    f"copying the rows of {counted(copying, 'table')}",
                     sum(each.copied_rows for each in found.tables),
                     sum(max(each.estimated_rows, each.copied_rows) for each in found.tables),
                 )

@@ -65,11 +65,6 @@ def table_name(integration: Integration, database: Database, replicated: Table) 
     return on_one_line(".".join((*first, replicated.schema, replicated.name)))
 
 
-def counted(number: int, noun: str) -> str:
-    """Format a count with its noun: `1 table`, `2 tables`."""
-    return f"{number:,} {noun}{'' if number == 1 else 's'}"
-
-
 def _row(integration: Integration) -> list[Cell | str]:
     states = [each.state for each in integration.tables]
     synced, failed = states.count(SYNCED), states.count(FAILED)

@@ -7,6 +7,7 @@ from typing import Final
 
 from boreal.engines import POSTGRES
 from boreal.model.identifiers import identifier_of
+from boreal.model.plurals import counted
 from boreal.names import ENGINE_TITLES, FIRST
 from boreal.quorum import SIX_WAY
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterState
@@ -14,7 +15,7 @@ from boreal.types import format_lsn
 from boreal_console import actions, blue_green, upgrades
 from boreal_console.clone_tree import tree
 from boreal_console.fleet import primary_region_of, shown_name
-from boreal_console.formatting import UNKNOWN, counted, local_time, sentence
+from boreal_console.formatting import UNKNOWN, local_time, sentence
 from boreal_console.nodes import (
     BAD,
     GOOD,

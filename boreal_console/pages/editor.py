@@ -8,8 +8,9 @@ from contextlib import suppress
 from nicegui import app, ui
 
 from boreal.errors import BadUsage, BorealError
+from boreal.model.plurals import counted
 from boreal_console.dialogs import command_box, text_input
-from boreal_console.formatting import counted, number, sentence
+from boreal_console.formatting import number, sentence
 from boreal_console.nodes import BAD, GOOD, WARNING, Node, badge, button, card, empty, node, notice
 from boreal_console.sql import execution, routes, warehouse
 from boreal_console.sql.execution import (

@@ -9,11 +9,12 @@ from typing import Final
 
 from boreal.client.aws import AwsClient
 from boreal.client.integrations import FAILED, SYNCED, Database, Integration, Integrations, Table
+from boreal.model.plurals import counted
 from boreal_console import cloudwatch, failovers
 from boreal_console.charts import LINE_COLORS, Series, chart
 from boreal_console.commands import Action, AwsCommand
 from boreal_console.failovers import Failover
-from boreal_console.formatting import UNKNOWN, counted, number, sentence
+from boreal_console.formatting import UNKNOWN, number, sentence
 from boreal_console.nodes import (
     BAD,
     GOOD,

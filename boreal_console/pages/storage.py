@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from boreal.client.storage import latest_damages, listed_nodes, step_name
+from boreal.model.plurals import counted
 from boreal.rpc.generated.fleet_pb2 import (
     ListNodesResponse,
     MembershipChange,
@@ -14,7 +15,7 @@ from boreal.rpc.generated.fleet_pb2 import (
 )
 from boreal_console import storage_actions
 from boreal_console.fleet import Fleet
-from boreal_console.formatting import UNKNOWN, counted, local_time, sentence, size
+from boreal_console.formatting import UNKNOWN, local_time, sentence, size
 from boreal_console.nodes import (
     BAD,
     GOOD,

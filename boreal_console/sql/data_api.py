@@ -9,7 +9,7 @@ from typing import Any
 
 from boreal.client.aws import AwsClient, AwsRefusal
 from boreal.errors import UnknownOutcome
-from boreal_console.formatting import counted
+from boreal.model.plurals import counted
 from boreal_console.sql.execution import Outcome
 
 

@@ -11,7 +11,7 @@ from pymysql.cursors import SSCursor
 
 from boreal.client.mysql_connection import MysqlConnection
 from boreal.errors import Failed, UnknownOutcome
-from boreal_console.formatting import counted
+from boreal.model.plurals import counted
 from boreal_console.sql.execution import (
     APPLICATION,
     CELL_CHARACTERS,

@@ -7,8 +7,8 @@ from itertools import islice
 
 from boreal.client.aws import AwsClient
 from boreal.client.warehouse import Value, Warehouse
+from boreal.model.plurals import counted
 from boreal_console.commands import AwsCommand
-from boreal_console.formatting import counted
 from boreal_console.sql.execution import MOST_ROWS, Outcome
 
 

@@ -16,6 +16,7 @@ from boreal.local import cluster, storage
 from boreal.local.cluster import ClusterConfig
 from boreal.local.fleet import StorageEntry
 from boreal.local.processes import LocalProcesses
+from boreal.model.plurals import counted
 from boreal.names import is_storage_node
 from boreal.operations.printable import printable
 from boreal.operations.reporter import Reporter
@@ -143,7 +144,7 @@ def goes_on(place: Place, name: str) -> str:
 def _progress(found: ListNodesResponse, node: NodeSummary) -> tuple[str, int, int]:
     changes = [each for each in found.changes if each.leaving == node.name]
     targets = ", ".join(sorted({each.joining for each in changes}))
-    left = f"{node.groups} protection group{'' if node.groups == 1 else 's'} left"
+    left = f"{counted(node.groups, 'protection group')} left"
     return (
         f"{node.name} → {targets}, {left}" if changes else f"{node.name}: {left}",
         sum(each.progress.copied_bytes for each in changes),
