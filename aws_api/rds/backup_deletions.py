@@ -7,11 +7,11 @@ service and an outage of the store.
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
 from typing import Final, NoReturn
 
 from aws_api.rds.context import RdsContext
 from aws_api.records import BackupDeletion
+from boreal.concurrency.tasks import Backoff
 from boreal.errors import BadUsage, BorealError
 from boreal.observability import logs
 
@@ -29,15 +29,17 @@ def request(context: RdsContext, uid: str) -> None:
 
 async def run(context: RdsContext) -> NoReturn:
     """Carry out the requested deletions of backups, and retry those that fail, until cancelled."""
-    retry_s = 0.0
+    backoff = Backoff(_RETRY_S, _LONGEST_RETRY_S)
     while True:
         context.deletion_requested.clear()
         done = await carry_out(context)
-        retry_s = 0.0 if done else min(2 * retry_s or _RETRY_S, _LONGEST_RETRY_S)
-        with suppress(TimeoutError):
-            async with asyncio.timeout(retry_s or None):
+        try:
+            async with asyncio.timeout(None if done else backoff.delay_s):
                 await context.deletion_requested.wait()
-                retry_s = 0.0
+        except TimeoutError:
+            backoff.increase()
+        else:
+            backoff.reset()
 
 
 async def carry_out(context: RdsContext) -> bool:

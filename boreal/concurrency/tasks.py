@@ -136,11 +136,15 @@ class Backoff:
         """
         self.delay_s = self._first_s
 
+    def increase(self) -> None:
+        """Double the delay, up to the limit. It is for a caller that does its own waiting."""
+        self.delay_s = min(2 * self.delay_s, self._longest_s)
+
     async def wait(self) -> None:
         """Wait before a retry. A task that has been cancelled ends here instead."""
         raise_if_cancelled()
         await asyncio.sleep(self.delay_s)
-        self.delay_s = min(2 * self.delay_s, self._longest_s)
+        self.increase()
 
 
 class Signal:

@@ -11,6 +11,7 @@ from enum import Enum
 from time import monotonic
 from typing import Any, NoReturn
 
+from boreal.concurrency.tasks import Backoff
 from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import (
     BorealError,
@@ -138,7 +139,7 @@ class StorageLink:
         self._sent_at = 0.0
         self._sent_vdl = Lsn(0)
         self._fell_behind = asyncio.Event()
-        self._backoff_s = timing.backoff_first_s
+        self._backoff = Backoff(timing.backoff_first_s, timing.backoff_max_s)
         self._retry_now = asyncio.Event()
         self._fetched_at = -math.inf
         """The monotonic time at which the node was last seen to have fetched WAL from its peers."""
@@ -264,7 +265,7 @@ class StorageLink:
             self._acks.observe(latency_s)
         self._in_flight = None
         self._scl = scl
-        self._backoff_s = self._timing.backoff_first_s
+        self._backoff.reset()
         # The VDL first: commits wait for it, and the next batch carries it.
         outbox.acked(self.address.name, scl)
         if scl < outbox.group_commit.end:
@@ -304,7 +305,7 @@ class StorageLink:
         if link.heard_ns:
             self.heard_at = link.heard_ns / NANOSECONDS
             self.contact_at = link.contact_ns / NANOSECONDS
-            self._backoff_s = self._timing.backoff_first_s
+            self._backoff.reset()
         if counts := link.acks_us.by_bucket():
             acks = sum(counts.values())
             weight = 1 - (1 - _LATENCY_SMOOTHING) ** acks
@@ -338,9 +339,9 @@ class StorageLink:
                 except BorealError as error:
                     self._lost(error)
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(self._backoff_s):
+                    async with asyncio.timeout(self._backoff.delay_s):
                         await self._retry_now.wait()
-                self._backoff_s = min(2 * self._backoff_s, self._timing.backoff_max_s)
+                self._backoff.increase()
         finally:
             self._transition(LinkState.STOPPED, "it is no longer needed")
 

@@ -17,7 +17,7 @@ from pathlib import Path
 from subprocess import SubprocessError
 from typing import Final, NoReturn
 
-from boreal.concurrency.tasks import TaskGroup
+from boreal.concurrency.tasks import Backoff, TaskGroup
 from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import BorealError
 from boreal.local.processes import LocalProcesses, ProcessState
@@ -30,27 +30,12 @@ _POLL_S: Final = 1.0
 end of a known one.
 """
 _DEAD_POLL_S: Final = 0.1
+_FIRST_DELAY_S: Final = 0.25
+_LONGEST_DELAY_S: Final = 5.0
+_SHORT_RUN_S: Final = 30.0
+"""A process that dies this soon after its restart is started again only after a growing delay."""
 
 _log = logs.Log()
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Backoff:
-    """The delay before the next start of a process that keeps dying.
-
-    The first restart is immediate, and each further one waits twice as long, up to a cap. A run
-    longer than `reset_after_s` resets the delay.
-    """
-
-    first_s: float = 0.25
-    cap_s: float = 5.0
-    reset_after_s: float = 30.0
-
-    def delay_s(self, short_runs: int) -> float:
-        """Return the delay before a restart, after `short_runs` short runs in a row."""
-        if short_runs == 0:
-            return 0.0
-        return min(self.cap_s, self.first_s * 2.0 ** min(short_runs - 1, 16))
 
 
 @dataclass(slots=True)
@@ -58,20 +43,29 @@ class _Process:
     directory: Path
     name: str
     started_at: float = float("-inf")
-    short_runs: int = 0
-    died_at: float | None = None
+    backoff: Backoff = field(default_factory=lambda: Backoff(_FIRST_DELAY_S, _LONGEST_DELAY_S))
+    restart_at: float | None = None
+    """When the dead process is to be started again; None unless it is known to be dead."""
     starting: bool = False
     store: dict[str, str] = field(default_factory=dict, repr=False)
     """The process's object store environment variables, which may differ from the control
     plane's.
     """
 
+    def next_delay_s(self, died_at: float) -> float:
+        """Record a death, and return the delay before the restart: none after a long run."""
+        if died_at - self.started_at >= _SHORT_RUN_S:
+            self.backoff.reset()
+            return 0.0
+        delay_s = self.backoff.delay_s
+        self.backoff.increase()
+        return delay_s
+
 
 class Supervisor:
     """Restarts a process that died, with its former command. A stopped process stays stopped."""
 
-    def __init__(self, backoff: Backoff | None = None) -> None:
-        self._backoff = backoff or Backoff()
+    def __init__(self) -> None:
         self._watched: dict[Path, dict[str, _Process]] = {}
         self._pidfds: dict[tuple[Path, str], int] = {}
         self._news = asyncio.Event()
@@ -95,7 +89,7 @@ class Supervisor:
                     for process in filter(self._is_due, watched):
                         process.starting = True
                         starts.create_task(self._restart(process))
-                    dead = any(each.died_at is not None for each in watched)
+                    dead = any(each.restart_at is not None for each in watched)
                     with suppress(TimeoutError):
                         async with asyncio.timeout(_DEAD_POLL_S if dead else until_beat_s(_POLL_S)):
                             await self._news.wait()
@@ -113,14 +107,12 @@ class Supervisor:
             self._open_pidfd(key, found.pid)
             process.store = store_variables_of(found.pid) or process.store
         if found.state is not ProcessState.DEAD:
-            process.died_at = None
+            process.restart_at = None
             return False
         now = time.monotonic()
-        if process.died_at is None:
-            process.died_at = now
-            short = now - process.started_at < self._backoff.reset_after_s
-            process.short_runs = process.short_runs + 1 if short else 0
-        return now - process.died_at >= self._backoff.delay_s(process.short_runs)
+        if process.restart_at is None:
+            process.restart_at = now + process.next_delay_s(now)
+        return now >= process.restart_at
 
     async def _restart(self, process: _Process) -> None:
         try:
@@ -129,10 +121,10 @@ class Supervisor:
         except (BorealError, OSError, SubprocessError) as error:
             _log.error("cannot restart a process", name=process.name, error=str(error))
             pid = None
-        process.started_at, process.died_at, process.starting = time.monotonic(), None, False
+        process.started_at, process.restart_at, process.starting = time.monotonic(), None, False
         if pid is not None:
             self.restarts[process.directory, process.name] += 1
-            _log.info("started again", name=process.name, pid=pid, short_runs=process.short_runs)
+            _log.info("started again", name=process.name, pid=pid)
         self._news.set()
 
     def _open_pidfd(self, key: tuple[Path, str], pid: int) -> None:

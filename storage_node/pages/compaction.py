@@ -18,7 +18,7 @@ from typing import Final, Literal
 
 import lmdb
 
-from boreal.concurrency.tasks import TaskGroup
+from boreal.concurrency.tasks import Backoff, TaskGroup
 from boreal.errors import BorealError, CorruptData, DiskFull
 from boreal.model.disk_space import Space
 from boreal.observability import logs
@@ -203,7 +203,7 @@ class Compaction:
 
     async def _repeat(self, work: Callable[[], Awaitable[bool]], awake: asyncio.Event) -> None:
         """Run `work` whenever `awake` is set, on a timer, and again at once if it returns True."""
-        pause_s = self._idle_s
+        pause = Backoff(self._idle_s, _MAX_BACKOFF * self._idle_s)
         while True:
             awake.clear()
             try:
@@ -220,19 +220,19 @@ class Compaction:
                 await asyncio.sleep(_RETRY_S)
             else:
                 if more:
-                    pause_s = self._idle_s
+                    pause.reset()
                     continue
                 self._waiting += 1
                 try:
-                    async with asyncio.timeout(pause_s):
+                    async with asyncio.timeout(pause.delay_s):
                         await awake.wait()
                 except TimeoutError:
                     if self._shared.disk_full or self._index.gc_cutoff < self._shared.reclaim_lsn:
-                        pause_s = self._idle_s
+                        pause.reset()
                     elif self._idle_materializer.quiet:
-                        pause_s = min(2 * pause_s, _MAX_BACKOFF * self._idle_s)
+                        pause.increase()
                 else:
-                    pause_s = self._idle_s
+                    pause.reset()
                 finally:
                     self._waiting -= 1
 

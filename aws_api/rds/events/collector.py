@@ -22,6 +22,7 @@ from aws_api.rds.resources import Cluster
 from aws_api.sns.messages import Message
 from aws_api.sns.outbox import Outbox
 from aws_api.sqlite_file import SqliteFile
+from boreal.concurrency.tasks import Backoff
 from boreal.errors import BorealError, NotNow
 from boreal.observability import logs
 from boreal.rpc.generated.control_pb2 import Event as Logged
@@ -58,7 +59,7 @@ class EventCollector:
         """Collect events periodically, and after each change of the catalog, as most come with
         one.
         """
-        context, interval_s = self._context, _AFTER_CHANGE_S
+        context, interval = self._context, Backoff(_AFTER_CHANGE_S, _LONGEST_INTERVAL_S)
         while True:
             seen = context.watched
             try:
@@ -67,10 +68,12 @@ class EventCollector:
                 _log.warning("cannot store the events", why=error.message)
             await asyncio.sleep(_SHORTEST_INTERVAL_S)
             with suppress(TimeoutError):
-                async with asyncio.timeout(interval_s):
+                async with asyncio.timeout(interval.delay_s):
                     await context.wait_for_listing(after=seen)
-            changed = context.watched is not seen
-            interval_s = _AFTER_CHANGE_S if changed else min(2 * interval_s, _LONGEST_INTERVAL_S)
+            if context.watched is seen:
+                interval.increase()
+            else:
+                interval.reset()
 
     async def events(self, since: float, until: float) -> list[Event]:
         """The events of a time range, oldest first; without a control plane, those known so far."""

@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from boreal.local.processes import LocalProcesses, ProcessState
-from control_plane.runtime.supervisor import Backoff, Supervisor
+from control_plane.runtime.supervisor import Supervisor, _Process
 from tests.support.waiting import until_async
 
 SLEEPER = (sys.executable, "-S", "-c", "import time; time.sleep(600)")
@@ -50,6 +50,9 @@ async def test_a_restart_does_not_wait_for_the_lock_of_another_process(processes
     await until_async(lambda: processes.status("db-2").alive)
 
 
-def test_the_backoff_doubles_up_to_its_cap():
-    backoff = Backoff(first_s=1, cap_s=5)
-    assert [backoff.delay_s(runs) for runs in (0, 1, 2, 3, 4, 10_000)] == [0, 1, 2, 4, 5, 5]
+def test_the_delay_doubles_after_each_short_run_and_ends_after_a_long_one(tmp_path):
+    process = _Process(tmp_path, "db-1")
+    assert process.next_delay_s(died_at=0) == 0
+    process.started_at = 0
+    delays_s = [process.next_delay_s(died_at) for died_at in (1, 1, 1, 1, 1, 1, 1, 30, 29)]
+    assert delays_s == [0.25, 0.5, 1, 2, 4, 5, 5, 0, 0.25]
