@@ -28,6 +28,7 @@ from boreal.engines import MYSQL
 from boreal.engines.mysql import password_hash, settings
 from boreal.engines.mysql.defaults import defaults_of
 from boreal.engines.mysql.parameters import PARAMETERS
+from boreal.engines.mysql.tokens import quote_name
 from boreal.errors import Failed
 from boreal.model import aurora_versions
 from boreal.names import MASTER_USER
@@ -108,8 +109,7 @@ def _apply(login: Login, user: MasterUser) -> None:
         account = (user.name, _ANY_HOST)
         exists = cursor.execute("select 1 from mysql.user where user = %s and host = %s", account)
         if user.database and (user.needs_database or not exists):
-            quoted = user.database.replace("`", "``")
-            cursor.execute(f"create database if not exists `{quoted}`")
+            cursor.execute(f"create database if not exists {quote_name(user.database)}")
         if user.name != MASTER_USER:
             _create_account(cursor, account)
         if user.password:

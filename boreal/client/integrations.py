@@ -13,8 +13,9 @@ from typing import Any, Final
 
 from boreal.archive.iceberg_url import is_iceberg_url, parse_iceberg_url
 from boreal.client.aws import AwsClient
-from boreal.client.warehouse import Warehouse, Workgroup, quoted
+from boreal.client.warehouse import Warehouse, Workgroup
 from boreal.concurrency.load_aware_timeout import stretched_s
+from boreal.engines.quoting import identifier
 from boreal.errors import BadUsage, BorealError
 from boreal.names import ALLOW_UNENCRYPTED_TAG
 
@@ -173,10 +174,10 @@ class Integrations:
                 "only tables in a workgroup can be refreshed. To copy a table to an Iceberg target "
                 "again, exclude it from the filter and then include it"
             )
-        names = ", ".join(f"{quoted(each.schema)}.{quoted(each.name)}" for each in tables)
+        names = ", ".join(f"{identifier(each.schema)}.{identifier(each.name)}" for each in tables)
         which = "ALL TABLES" if len(tables) == len(database.tables) else f"TABLE {names}"
         self._warehouse.execute(
-            f"ALTER DATABASE {quoted(database.name)} INTEGRATION REFRESH {which}",
+            f"ALTER DATABASE {identifier(database.name)} INTEGRATION REFRESH {which}",
             database=workgroup.database,
             workgroup=workgroup.name,
         )

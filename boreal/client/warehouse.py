@@ -208,11 +208,6 @@ class Warehouse:
         return next((each for each in self.workgroups() if each.name == name), None)
 
 
-def quoted(identifier: str) -> str:
-    """Quote an identifier for the warehouse's SQL."""
-    return '"' + identifier.replace('"', '""') + '"'
-
-
 def _value(field: Mapping[str, Any]) -> Value:
     ((kind, value),) = field.items()
     if kind == "doubleValue":

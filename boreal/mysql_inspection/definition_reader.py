@@ -13,12 +13,13 @@ from graphlib import TopologicalSorter
 
 from pymysql.converters import escape_string
 
+from boreal.engines.mysql.tokens import quote_name
 from boreal.engines.mysql.tool_comment import TOOL_COMMENT
 from boreal.errors import Failed
 from boreal.mysql_inspection.inventory import USERS_SCHEMAS, Name, column_default, show_create
 from boreal.mysql_inspection.labels import read_labels
 from boreal.mysql_inspection.session import Row, Session
-from boreal.mysql_inspection.syntax import LABELS, NAME, identifier, unquote
+from boreal.mysql_inspection.syntax import LABELS, NAME, unquote
 from boreal.operations.printable import printable
 
 # ruff: noqa: S608 - the queries are composed of constants, quoted names and the server's own text
@@ -98,7 +99,7 @@ class DefinitionReader:
         An enabled event is defined with DISABLE ON REPLICA.
         """
         for database in self._collations:
-            text = show_create(self._session, f"DATABASE IF NOT EXISTS {identifier(database)}")[1]
+            text = show_create(self._session, f"DATABASE IF NOT EXISTS {quote_name(database)}")[1]
             name = Name(database, "")
             yield Definition(kind="DATABASE", name=name, text=text, before=(b"SET NAMES utf8mb4",))
         yield from self._tables()
@@ -177,8 +178,8 @@ class DefinitionReader:
 
     def _show(self, kind: str, name: Name) -> Row:
         # In its own database, the server leaves that name out of a view's definition.
-        self._session.rows(f"USE {identifier(name.schema)}")
-        return show_create(self._session, f"{kind} {identifier(name.name)}")
+        self._session.rows(f"USE {quote_name(name.schema)}")
+        return show_create(self._session, f"{kind} {quote_name(name.name)}")
 
     def _listed(self, columns: str, view: str, schema: str = "table_schema") -> list[Row]:
         return self._session.rows(
@@ -188,7 +189,7 @@ class DefinitionReader:
 
 
 def _using(database: str) -> tuple[bytes, bytes]:
-    return b"SET NAMES utf8mb4", f"USE {identifier(database)}".encode()
+    return b"SET NAMES utf8mb4", f"USE {quote_name(database)}".encode()
 
 
 def _settings(*values: bytes) -> bytes:

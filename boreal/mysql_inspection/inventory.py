@@ -6,10 +6,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from boreal.engines.mysql.counters import TABLES, VALUES, opening_queries
-from boreal.engines.mysql.tokens import TableName
+from boreal.engines.mysql.tokens import TableName, quote_name
 from boreal.errors import Failed
 from boreal.mysql_inspection.session import Row, Session, SqlFailed
-from boreal.mysql_inspection.syntax import SYSTEM_SCHEMAS, identifier
+from boreal.mysql_inspection.syntax import SYSTEM_SCHEMAS
 
 USERS_SCHEMAS = f"NOT IN {SYSTEM_SCHEMAS!r}"
 """An SQL condition, to follow a schema's name, that excludes MySQL's system schemas."""
@@ -41,7 +41,7 @@ class Name:
     @property
     def sql(self) -> str:
         """The qualified name, quoted for SQL."""
-        return f"{identifier(self.schema)}.{identifier(self.name)}"
+        return f"{quote_name(self.schema)}.{quote_name(self.name)}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -115,7 +115,7 @@ def definition(session: Session, name: Name) -> str:
 
 def column_default(session: Session, table: Name, column: str, suffix: str = "") -> Any:
     """Read a column's constant default. `suffix` is SQL that is appended to `DEFAULT(column)`."""
-    quoted = identifier(column)
+    quoted = quote_name(column)
     # DEFAULT() needs a row. The derived table has one, and its column keeps the default.
     row = f"SELECT t.{quoted} FROM (SELECT 1) one LEFT JOIN {table.sql} t ON FALSE LIMIT 1"  # noqa: S608
     return session.value(f"SELECT DEFAULT({quoted}) {suffix} FROM ({row}) d")  # noqa: S608

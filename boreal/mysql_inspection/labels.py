@@ -7,10 +7,9 @@ works on a read-only server, and is not in a row-based binlog.
 
 from __future__ import annotations
 
-from boreal.engines.mysql.tokens import tokenize
+from boreal.engines.mysql.tokens import quote_name, tokenize
 from boreal.mysql_inspection.inventory import USERS_SCHEMAS, Name
 from boreal.mysql_inspection.session import Session, SqlFailed
-from boreal.mysql_inspection.syntax import identifier
 
 # ruff: noqa: S608 - the queries are composed of constants and quoted names
 
@@ -48,7 +47,7 @@ def _of_column(session: Session, table: Name, column: str, shown: str) -> list[b
     copy = Name(table.schema, "#boreal labels").sql
     session.rows(
         f"""CREATE TEMPORARY TABLE {copy} (n BIGINT UNSIGNED PRIMARY KEY DEFAULT 0)
-        SELECT {identifier(column)} AS label FROM {table.sql} LIMIT 0"""
+        SELECT {quote_name(column)} AS label FROM {table.sql} LIMIT 0"""
     )
     try:
         session.rows(f"INSERT INTO {copy} VALUES {values}")

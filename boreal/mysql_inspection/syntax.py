@@ -20,8 +20,3 @@ def unquote(name: bytes) -> str:
     if quote in {b"`", b'"', b"'"}:
         name = name[1:-1].replace(quote * 2, quote)
     return name.decode(errors="surrogateescape")
-
-
-def identifier(name: str) -> str:
-    """Quote a name as a MySQL identifier."""
-    return "`" + name.replace("`", "``") + "`"

@@ -15,13 +15,13 @@ from urllib.parse import urlsplit
 from pymysql.constants import ER
 
 from boreal.engines.mysql.privileges import INTERNAL_ACCOUNTS
+from boreal.engines.mysql.tokens import quote_name
 from boreal.engines.mysql.tool_comment import TOOL_COMMENT
 from boreal.engines.session_state import record_mysql_locks
 from boreal.errors import BadUsage
 from boreal.mysql_inspection.definition_reader import Definition, DefinitionReader
 from boreal.mysql_inspection.inventory import Name, has_prepared_transactions
 from boreal.mysql_inspection.session import Session, SqlFailed
-from boreal.mysql_inspection.syntax import identifier
 from boreal.testing.template import DROP_WAIT_S, TEMPLATE
 
 _OWN_NAME: Final = re.compile(rb"\b%b\b" % TEMPLATE.encode())
@@ -165,9 +165,9 @@ def _filling(session: Session, table: Name) -> Iterator[bytes]:
     """The statements that copy the table's rows into the session's default database."""
     if session.rows(f"SELECT 1 FROM {table.sql} LIMIT 1"):
         columns = ", ".join(
-            map(identifier, session.column(_STORED_COLUMNS, (TEMPLATE, table.name)))
+            map(quote_name, session.column(_STORED_COLUMNS, (TEMPLATE, table.name)))
         )
-        copy = identifier(table.name)
+        copy = quote_name(table.name)
         yield _IN_SERVER_ZONE
         yield f"INSERT INTO {copy} ({columns}) SELECT {columns} FROM {table.sql}".encode()
 

@@ -12,8 +12,9 @@ import click
 
 from boreal.archive.iceberg_url import FORMS, check_iceberg_url, is_iceberg_url
 from boreal.client.integrations import FAILED, SYNCED, Integration, Table
-from boreal.client.warehouse import DEFAULT_WORKGROUP, quoted
+from boreal.client.warehouse import DEFAULT_WORKGROUP
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
+from boreal.engines.quoting import identifier
 from boreal.errors import BadUsage, Failed, NotNow
 from boreal.model.plurals import counted
 from boreal.operations.interrupt import on_interrupt
@@ -163,7 +164,7 @@ def _filter_of(databases: Sequence[str], engine: str) -> str:
 
 def _as_written(name: str) -> str:
     """Quote a name as an identifier for SQL and data filters, unless it needs no quotes."""
-    return name if _PLAIN_NAME.fullmatch(name) else quoted(name)
+    return name if _PLAIN_NAME.fullmatch(name) else identifier(name)
 
 
 def _spellings(table: Table) -> set[str]:

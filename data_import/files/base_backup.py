@@ -18,6 +18,7 @@ from boreal.engines import POSTGRES
 from boreal.engines.majors import Major, numbered, stored
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.engines.postgres.installation import MAJOR_VERSION
+from boreal.engines.quoting import literal
 from boreal.errors import BadUsage, CorruptData, ProcessFailed, Unreachable
 from boreal.local.builds import installation_for
 from boreal.local.cluster import ClusterConfig
@@ -29,7 +30,7 @@ from data_import.files.scratch import Scratch
 from data_import.postgres.checks import relations
 from data_import.postgres.oneshot import OLDEST_VERSION, OneShot
 from data_import.postgres.programs import home_of
-from data_import.postgres.server import Server, column, literal, run
+from data_import.postgres.server import Server, column, run
 from data_import.progress import progress
 from data_import.source import Finding, Job, left_behind, note
 

@@ -14,6 +14,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from boreal.engines.postgres.binaries import PostgresBinaries
+from boreal.engines.quoting import literal
 from boreal.errors import BadUsage, BorealError, CorruptData, ProcessFailed
 from boreal.operations.printable import printable
 from boreal.system.socket_paths import ShortPaths
@@ -55,7 +56,7 @@ log_min_error_statement = panic
 """
 _SUPERUSER = (
     "copy (select pg_catalog.encode(pg_catalog.namesend(rolname), 'hex') from pg_catalog.pg_authid"
-    " where rolsuper and rolcanlogin order by oid limit 1) to '{path}'\n"
+    " where rolsuper and rolcanlogin order by oid limit 1) to {path}\n"
 )
 _START_TIMEOUT_S = 300
 _POLL_S = 0.05
@@ -77,7 +78,7 @@ def recovered(binaries: PostgresBinaries, major: int, home: Scratch, data: Path)
             progress("replaying the backup's WAL", None),
             home.server(single, stdin=subprocess.PIPE, **options) as process,
         ):
-            process.communicate(_SUPERUSER.format(path=_quoted(answer)).encode())
+            process.communicate(_SUPERUSER.format(path=literal(str(answer))).encode())
         if process.returncode != 0 or not answer.exists():
             raise explain(log)
         user = bytes.fromhex(answer.read_text()).decode(errors="replace")
@@ -105,10 +106,6 @@ def _configure(binaries: PostgresBinaries, major: int, data: Path) -> None:
     for name, text in files.items():
         (data / name).write_text(text)
         binaries.account.own(data / name)
-
-
-def _quoted(path: Path) -> str:
-    return str(path).replace("'", "''")
 
 
 def _wait_until_ready(server: subprocess.Popen[bytes], data: Path, log: Path) -> None:

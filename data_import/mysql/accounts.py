@@ -9,10 +9,10 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from boreal.engines.mysql.privileges import INTERNAL_ACCOUNTS, MASTER_ROLE
+from boreal.engines.mysql.tokens import quote_name
 from boreal.engines.mysql.tool_comment import TOOL_COMMENT
 from boreal.mysql_inspection.inventory import databases
 from boreal.mysql_inspection.session import Session, SqlFailed
-from boreal.mysql_inspection.syntax import identifier
 from boreal.names import MASTER_USER
 from boreal.operations.printable import printable
 from boreal.operations.reporter import Reporter
@@ -151,4 +151,4 @@ def _users_accounts(target: Session) -> str:
 
 
 def _account(user: str, host: str) -> str:
-    return f"{identifier(user)}@{identifier(host)}"
+    return f"{quote_name(user)}@{quote_name(host)}"

@@ -16,10 +16,10 @@ from typing import Any
 from boreal.comparison.server import Checksums, Pair, Table
 from boreal.comparison.table import Verdict
 from boreal.engines.mysql.compared_server import MysqlServer
+from boreal.engines.mysql.tokens import quote_name
 from boreal.mysql_inspection import inventory
 from boreal.mysql_inspection.inventory import USERS_SCHEMAS, Name
 from boreal.mysql_inspection.session import Session
-from boreal.mysql_inspection.syntax import identifier
 from boreal.operations.printable import printable
 from data_import.comparison import BASELINE, compare, report_still_equal
 from data_import.mysql import rows
@@ -139,7 +139,7 @@ class Comparison:
         with target_session(self.job.target) as target:
             target.rows("SET foreign_key_checks = OFF, lock_wait_timeout = 30")
             for trigger in target.column(_TRIGGERS, astuple(name)):
-                target.rows(f"DROP TRIGGER {identifier(name.schema)}.{identifier(trigger)}")
+                target.rows(f"DROP TRIGGER {quote_name(name.schema)}.{quote_name(trigger)}")
             target.rows(f"TRUNCATE TABLE {name.sql}")
             rows.Loader(self.source, target).copy(name)
         if self.source.rows(_TRIGGERS, astuple(name)):

@@ -6,11 +6,11 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
+from boreal.engines.mysql.tokens import quote_name
 from boreal.errors import BorealError, Failed, NotNow
 from boreal.mysql_inspection import inventory
 from boreal.mysql_inspection.inventory import USERS_SCHEMAS, Name, Position
 from boreal.mysql_inspection.session import Session
-from boreal.mysql_inspection.syntax import identifier
 from data_import.comparison import BASELINE, report_earlier_cutover
 from data_import.mysql import definitions
 from data_import.mysql.accounts import read_accounts
@@ -280,7 +280,7 @@ class Cutover:
             if status == f"{state}D":
                 continue
             # ALTER EVENT would replace the definer and these settings by the session's.
-            account = "@".join(map(identifier, definer.rsplit("@", 1)))
+            account = "@".join(map(quote_name, definer.rsplit("@", 1)))
             encoded = target.value(
                 f"SELECT CAST(CONVERT(%s USING {context[2]}) AS BINARY)",
                 (f"ALTER DEFINER = {account} EVENT {name.sql} {state}",),

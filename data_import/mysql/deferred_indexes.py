@@ -10,12 +10,12 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from itertools import takewhile
 
+from boreal.engines.mysql.tokens import quote_name
 from boreal.errors import Failed
 from boreal.mysql_inspection import inventory
 from boreal.mysql_inspection.definition_reader import SET_FOR_TABLES
 from boreal.mysql_inspection.inventory import Name
 from boreal.mysql_inspection.session import Session, SqlFailed
-from boreal.mysql_inspection.syntax import identifier
 from boreal.operations.printable import printable
 from data_import.mysql.literals import COMPUTES, QUOTED
 
@@ -49,7 +49,7 @@ def plan(definition: str, indexed_columns: Collection[str]) -> Alterations | Non
     if COMPUTES.search(definition) or "DEFAULT (" in definition or "FULLTEXT KEY" in definition:
         return None
     lines = [line.strip().removesuffix(",") for line in _LINE.findall(definition)]
-    needed = {identifier(column).casefold() for column in indexed_columns}
+    needed = {quote_name(column).casefold() for column in indexed_columns}
 
     def can_wait(index: re.Match[str] | None) -> bool:
         return index is not None and index["column"].casefold() not in needed

@@ -10,13 +10,13 @@ import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
+from boreal.engines.mysql.tokens import quote_name
 from boreal.errors import Failed
 from boreal.mysql_inspection import inventory
 from boreal.mysql_inspection.definition_reader import float_defaults
 from boreal.mysql_inspection.inventory import USERS_SCHEMAS, Name
 from boreal.mysql_inspection.labels import read_labels
 from boreal.mysql_inspection.session import Row, Session
-from boreal.mysql_inspection.syntax import identifier
 from boreal.operations.printable import printable
 from boreal.operations.reporter import Reporter
 from data_import.mysql import full_text, literals
@@ -114,10 +114,10 @@ def _depends_on_session(parts: Sequence[str], columns: Sequence[Row]) -> bool:
 
     def is_used(column: str) -> bool:
         # information_schema garbles the other names in an expression.
-        return identifier(column) in text or not (column.isascii() or text.isascii())
+        return quote_name(column) in text or not (column.isascii() or text.isascii())
 
     for column, _, expression in reversed(columns):  # each can use only earlier generated columns
-        if identifier(column) in parts or is_used(column):
+        if quote_name(column) in parts or is_used(column):
             text += f" {expression}"
     uses_zone = any(is_timestamp and is_used(column) for column, is_timestamp, _ in columns)
     return uses_zone or bool(_USES_SETTINGS.search(text))
@@ -141,7 +141,7 @@ def _entries(session: Session, table: Name, index: str, parts: Sequence[str]) ->
     matches = " AND ".join(
         f"{part} {'=' if part.startswith('(') else '<=>'} {key}" for key, part in keys.items()
     )
-    found = f"SELECT COUNT(*) FROM {table.sql} FORCE INDEX ({identifier(index)}) WHERE {matches}"
+    found = f"SELECT COUNT(*) FROM {table.sql} FORCE INDEX ({quote_name(index)}) WHERE {matches}"
     texts = ", ".join(f"CRC32(LOWER({key}))" for key in keys)
     query = f"""SELECT SUM(CRC32(CONCAT_WS(',', {texts})) * ({found}))
         FROM (SELECT DISTINCT {computed} FROM {table.sql} USE INDEX ()) AS `#keys`"""

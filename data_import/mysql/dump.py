@@ -5,8 +5,9 @@ from __future__ import annotations
 import re
 from collections.abc import Collection
 
+from boreal.engines.mysql.tokens import quote_name
 from boreal.errors import BadUsage
-from boreal.mysql_inspection.syntax import LABELS, NAME, SYSTEM_SCHEMAS, identifier, unquote
+from boreal.mysql_inspection.syntax import LABELS, NAME, SYSTEM_SCHEMAS, unquote
 from data_import.mysql.script import Statement
 from data_import.truncation import ADMINER, Markers, Sections, missing_end
 
@@ -135,7 +136,7 @@ class Dump:
         if found := _USE.match(head):
             self._database = unquote(found[1])
             if found.end() == len(head):  # the client takes names that the server needs quoted
-                text = b"USE " + identifier(self._database).encode(errors="surrogateescape")
+                text = b"USE " + quote_name(self._database).encode(errors="surrogateescape")
         if found := found or _DATABASE.match(head):
             return [] if self._skips(unquote(found[1])) else [self.adapt(text)]
         first = self._choose_database() if self._database is None else []
@@ -197,7 +198,7 @@ class Dump:
         self._database = self._named_database
         if not self._database:
             return []
-        name = identifier(self._database).encode(errors="surrogateescape")
+        name = quote_name(self._database).encode(errors="surrogateescape")
         return [b"CREATE DATABASE IF NOT EXISTS " + name, b"USE " + name]
 
     def _skips(self, database: str | None) -> bool:

@@ -10,10 +10,10 @@ import re
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 
+from boreal.engines.mysql.tokens import quote_name
 from boreal.errors import Failed
 from boreal.mysql_inspection.inventory import USERS_SCHEMAS, Name
 from boreal.mysql_inspection.session import Row, Session
-from boreal.mysql_inspection.syntax import identifier
 from boreal.operations.printable import printable
 from boreal.operations.reporter import Reporter
 from data_import.mysql import rows
@@ -83,7 +83,7 @@ def equalize(source: Session, target: Session, reporter: Reporter) -> None:
 def _indexes(session: Session) -> Mapping[Name, Mapping[str, list[str]]]:
     found: dict[Name, dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
     for schema, table, index, column in session.rows(_PARTS):
-        found[Name(schema, table)][index].append(identifier(column))
+        found[Name(schema, table)][index].append(quote_name(column))
     return found
 
 

@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from boreal.engines.mysql.privileges import MASTER_PRIVILEGES, SCHEMA_CHANGES
-from boreal.mysql_inspection.syntax import SYSTEM_SCHEMAS, identifier
+from boreal.engines.mysql.tokens import quote_name
+from boreal.mysql_inspection.syntax import SYSTEM_SCHEMAS
 
 NAME = r"`(?:[^`]|``)*`"
 _GRANT = re.compile(
@@ -64,7 +65,7 @@ def reduce(line: str, databases: Sequence[str], *, wildcards: bool) -> Reduced:
     elif schema in SYSTEM_SCHEMAS:
         kept = [each for each in asked if each.partition(" (")[0] in _READING]
     elif wildcards and found["object"] == "*":
-        schemas = [identifier(each) for each in _matching(schema, databases)]
+        schemas = [quote_name(each) for each in _matching(schema, databases)]
         pattern = schema if "%" in _PATTERN_PART.findall(schema) else ""
     head = f"{found['verb']} {', '.join(kept)} ON {found['kind']}"
     statements = (f"{head}{each}.{found['object']}{found['rest']}" for each in schemas if kept)

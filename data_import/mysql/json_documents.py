@@ -14,8 +14,8 @@ from collections import defaultdict
 from collections.abc import Mapping
 from typing import Any
 
+from boreal.engines.mysql.tokens import quote_name
 from boreal.errors import Failed
-from boreal.mysql_inspection.syntax import identifier
 from boreal.operations.printable import printable
 
 # ruff: noqa: S608 - the queries are composed of constants, quoted names and encoded values
@@ -67,7 +67,7 @@ class _Number(str):
 
 def expression(column: str) -> str:
     """The SQL expression that reads a JSON column on the source, as input for `literal`."""
-    name = identifier(column)
+    name = quote_name(column)
     parts = (f"IFNULL(CAST(({x}) AS BINARY), '')" for x in (_CHANGED_TYPES.format(name), name))
     return "CONCAT({}, '|', {})".format(*parts)
 
@@ -153,7 +153,7 @@ class _Builder:
             case _ if field_type in _BLOBS:
                 return self._from_column(_BLOBS[field_type], sql)
         cause = f"{self._table}.{self._column} has a JSON value that no SQL gives ({text[:30]})"
-        raise Failed(printable(f"{cause}. {REMEDY.format(identifier(self._column))}"))
+        raise Failed(printable(f"{cause}. {REMEDY.format(quote_name(self._column))}"))
 
     def _from_column(self, column_type: str, sql: str) -> str:
         """Give a value a type that CAST lacks, by passing it through a column of JSON_TABLE."""

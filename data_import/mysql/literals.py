@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterator
 
-from boreal.mysql_inspection.syntax import identifier
+from boreal.engines.mysql.tokens import quote_name
 
 QUOTED = r"`(?:[^`]|``)*`|'(?:[^'\\]|\\.)*'"
 """A pattern for a quoted name or string in SHOW CREATE TABLE."""
@@ -26,7 +26,7 @@ def value_expression(column: str, kind: str) -> str:
 
     For a JSON column, see `json_documents`.
     """
-    name = identifier(column)
+    name = quote_name(column)
     match kind:
         case "enum" | "set" | "bit":
             return f"CAST(IFNULL(CAST({name} AS UNSIGNED), 'NULL') AS BINARY)"
@@ -51,7 +51,7 @@ def zone_expression(definition: str, timestamps: Collection[str]) -> str:
     """
     if not COMPUTES.search(definition):
         return "'+00:00'"  # other zones skip an hour, in which a TIMESTAMP within JSON may be
-    names = {identifier(name) for name in timestamps}
+    names = {quote_name(name) for name in timestamps}
 
     def in_zone(expression: str, zone: str) -> str:
         def convert(term: re.Match[str]) -> str:
@@ -94,7 +94,7 @@ def index_parts(definition: str, index: str) -> list[str]:
 
     The list ends before a multi-valued part, which cannot be compared with `=`.
     """
-    text = definition.partition(f" KEY {identifier(index)} (")[2]
+    text = definition.partition(f" KEY {quote_name(index)} (")[2]
     parts: list[str] = []
     depth = start = 0
     for token in _TOKEN.finditer(text):

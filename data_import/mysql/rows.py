@@ -13,12 +13,11 @@ from itertools import batched, chain, cycle, repeat
 from typing import Any
 
 from boreal.engines.mysql import table_checksum
-from boreal.engines.mysql.tokens import TableName
+from boreal.engines.mysql.tokens import TableName, quote_name
 from boreal.errors import Failed
 from boreal.mysql_inspection import inventory, result_packets
 from boreal.mysql_inspection.inventory import Name
 from boreal.mysql_inspection.session import Row, Session, SqlFailed
-from boreal.mysql_inspection.syntax import identifier
 from boreal.operations.printable import printable
 from data_import.mysql import json_documents, literals
 
@@ -86,7 +85,7 @@ class Loader:
         is_ordered = "\n  PRIMARY KEY " not in definition or "FULLTEXT KEY" in definition
         rows = _insert(
             self._targets[:1] if is_ordered else self._targets,
-            f"INSERT INTO {name.sql} ({','.join(map(identifier, kinds))}) VALUES ".encode(),  # noqa: S608
+            f"INSERT INTO {name.sql} ({','.join(map(quote_name, kinds))}) VALUES ".encode(),  # noqa: S608
             self._read(name, kinds, zone),
             advance,
         )
@@ -202,7 +201,7 @@ def check_copy(source: Session, target: Session, name: Name) -> None:
             f"{name}.{document} has a JSON value that cannot be copied exactly, such as a "
             "TIME of 32 hours or more, or a TIMESTAMP in an hour that the server's time zone skips"
         )
-        raise Failed(printable(f"{cause}. {json_documents.REMEDY.format(identifier(document))}"))
+        raise Failed(printable(f"{cause}. {json_documents.REMEDY.format(quote_name(document))}"))
     raise Failed(
         printable(
             f"the copy of {name} differs from the source in {', '.join(odd) or 'its rows'}. If "

@@ -7,11 +7,12 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 from boreal.engines.postgres.table_checksum import PLATFORM, checksum_query
+from boreal.engines.quoting import literal
 from boreal.errors import Failed
 from boreal.operations.printable import printable
 from data_import.postgres import tables
 from data_import.postgres.search_path import database_path, searching
-from data_import.postgres.server import Session, column, explained, literal, run
+from data_import.postgres.server import Session, column, explained, run
 from data_import.postgres.tables import Table
 
 _ONE_BYTE_COLUMNS = """select quote_ident(attname) from pg_attribute

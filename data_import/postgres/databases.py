@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
+from boreal.engines.quoting import identifier, literal
 from boreal.errors import EngineError
 from boreal.names import DATABASE
 from boreal.operations.reporter import Reporter
 from data_import.postgres.capabilities import Capabilities
 from data_import.postgres.roles import ADMIN, INTEGRATION, is_built_in
-from data_import.postgres.server import Session, explained, identifier, literal, run
+from data_import.postgres.server import Session, explained, run
 from data_import.source import Finding, left_behind
 
 _DATABASE = """

@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from boreal.client.control import Place
 from boreal.concurrency.waiting import wait_until
 from boreal.engines.majors import Major
+from boreal.engines.quoting import literal
 from boreal.errors import BadUsage, BorealError, Failed, NotNow, ProcessFailed, Unreachable
 from data_import.comparison import report_earlier_cutover
 from data_import.postgres import global_objects, live_checks, server_settings
@@ -18,7 +19,7 @@ from data_import.postgres.databases import read_database, reset_read_only, set_r
 from data_import.postgres.oneshot import OLDEST_VERSION, OneShot
 from data_import.postgres.replication import Replication, read_suspended, subscription_conninfo
 from data_import.postgres.roles import ADMIN
-from data_import.postgres.server import Server, Session, column, explained, literal, run, value
+from data_import.postgres.server import Server, Session, column, explained, run, value
 from data_import.postgres.tables import Table, read_sequences, read_tables, set_sequences
 from data_import.postgres.verification import Verification
 from data_import.source import DATABASE_NOTE, CopyInterrupted, Finding, Job, Status, note

@@ -16,13 +16,14 @@ from psycopg import errors
 
 from boreal.engines.postgres.database_settings import DATABASE_SETTING
 from boreal.engines.postgres.relations import RELATIONS, STORED_COLUMNS
+from boreal.engines.quoting import literal
 from boreal.errors import EngineError, Failed
 from boreal.operations.reporter import Reporter
 from data_import.postgres.checks import relations
 from data_import.postgres.contents import phase
 from data_import.postgres.copies import Copies
 from data_import.postgres.search_path import DEFAULT_PATH, searching
-from data_import.postgres.server import Session, column, explained, literal, run, value
+from data_import.postgres.server import Session, column, explained, run, value
 from data_import.postgres.tables import Published, Table
 from data_import.source import note
 

@@ -15,8 +15,9 @@ from psycopg.conninfo import make_conninfo
 
 from boreal.concurrency.waiting import wait_until
 from boreal.engines.postgres.relations import RELATIONS
+from boreal.engines.quoting import literal
 from boreal.errors import BadUsage, EngineError, NotNow, Unreachable
-from data_import.postgres.server import Server, Session, explained, literal, run, run_secret, value
+from data_import.postgres.server import Server, Session, explained, run, run_secret, value
 from data_import.postgres.tables import Published, Table
 
 # ruff: noqa: S608 - a token has only hexadecimal digits

@@ -11,16 +11,9 @@ from dataclasses import dataclass, field, replace
 import psycopg
 
 from boreal.engines.postgres.predefined_roles import FIXED_OIDS, RDS_PASSWORD, RDSADMIN
+from boreal.engines.quoting import identifier, literal
 from boreal.names import MASTER_USER
-from data_import.postgres.server import (
-    Session,
-    explained,
-    identifier,
-    literal,
-    run,
-    run_secret,
-    value,
-)
+from data_import.postgres.server import Session, explained, run, run_secret, value
 from data_import.source import Finding, left_behind, note
 
 ADMIN = "boreal_admin"

@@ -22,6 +22,7 @@ from psycopg.pq import TransactionStatus
 
 from boreal.engines import majors
 from boreal.engines.postgres.relations import USER_SCHEMA
+from boreal.engines.quoting import identifier
 from boreal.errors import EngineError, ProcessFailed
 from boreal.operations.printable import printable
 from boreal.operations.reporter import Reporter
@@ -30,15 +31,7 @@ from data_import.files.script import Statement, items
 from data_import.postgres.programs import client_for
 from data_import.postgres.roles import ADMIN, is_built_in
 from data_import.postgres.search_path import searching
-from data_import.postgres.server import (
-    Server,
-    Session,
-    column,
-    explained,
-    identifier,
-    needs_search_path,
-    run,
-)
+from data_import.postgres.server import Server, Session, column, explained, needs_search_path, run
 
 _OPTIONS = (
     *("--no-password", "--encoding=UTF8", "--lock-wait-timeout=30s", "--no-tablespaces"),

@@ -15,7 +15,8 @@ from psycopg.pq import TransactionStatus
 from boreal.engines.majors import Major
 from boreal.engines.postgres.database_settings import DATABASE_SETTING
 from boreal.engines.postgres.search_path import failures
-from data_import.postgres.server import Server, Session, literal, run, value
+from boreal.engines.quoting import literal
+from data_import.postgres.server import Server, Session, run, value
 from data_import.source import Finding, refused
 
 DEFAULT_PATH = '"$user", public'

@@ -9,7 +9,6 @@ from typing import Any, Self
 from urllib.parse import quote
 
 import psycopg
-from psycopg import sql
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from psycopg.types.json import Jsonb
 
@@ -196,16 +195,6 @@ def column(session: Session, query: str) -> list[Any]:
 def value(session: Session, query: str) -> Any:
     """Run a query, and return its first value; None if there is no row."""
     return next(iter(column(session, query)), None)
-
-
-def identifier(name: str) -> str:
-    """Quote a name."""
-    return sql.Identifier(name).as_string()
-
-
-def literal(text: str) -> str:
-    """Quote a string."""
-    return sql.Literal(text).as_string()
 
 
 def run_secret(session: Session, statement: str) -> None:

@@ -19,7 +19,8 @@ from boreal.engines.postgres.relations import (
     STORED_COLUMNS,
     sequence_queries,
 )
-from data_import.postgres.server import Session, column, explained, literal, run, value
+from boreal.engines.quoting import literal
+from data_import.postgres.server import Session, column, explained, run, value
 
 _CHUNK_BYTES = 128 * 1024
 _TABLES = f"""
@@ -162,7 +163,7 @@ def _time_zone_of(source: Session, target: Session) -> Iterator[None]:
 
 def read_sequences(source: Session) -> list[tuple[str, int, bool]]:
     """Read the quoted name, `last_value` and `is_called` of each sequence."""
-    queries = sequence_queries(column(source, SEQUENCE_NAMES), literal)
+    queries = sequence_queries(column(source, SEQUENCE_NAMES))
     return [row for query in queries for row in run(source, query)]
 
 

@@ -14,6 +14,7 @@ from pymysql.constants import CLIENT, CR, ER
 
 from boreal.client.mysql_connection import MysqlConnection
 from boreal.engines import MYSQL
+from boreal.engines.mysql.tokens import quote_name
 from boreal.engines.mysql.tool_comment import TOOL_COMMENT
 from boreal.engines.sql_text import Dialect
 from lab.sessions.session import CONNECT_TIMEOUT_S, LockWait, Session, SqlError
@@ -126,7 +127,7 @@ class MysqlSession(Session):
 
     def quote(self, name: str) -> str:
         """Quote a name as an identifier, in backticks."""
-        return "`" + name.replace("`", "``") + "`"
+        return quote_name(name)
 
     def begin(self, isolation: str) -> None:
         """Start a read-write transaction at this isolation level."""

@@ -7,11 +7,12 @@ from collections.abc import Generator
 from typing import Any
 
 import psycopg
-from psycopg import generators, sql, waiting
+from psycopg import generators, waiting
 from psycopg.abc import PQGen
 
 from boreal.engines import POSTGRES
 from boreal.engines.postgres.wal_positions import FLUSH_LSN, INSERT_LSN, REPLAY_LSN
+from boreal.engines.quoting import identifier
 from boreal.engines.sql_text import Dialect
 from boreal.system.environment import own_conninfo
 from lab.sessions.session import CONNECT_TIMEOUT_S, LockWait, Session, SqlError
@@ -95,7 +96,7 @@ class PostgresSession(Session):
 
     def quote(self, name: str) -> str:
         """Quote a name as an identifier, in double quotes."""
-        return sql.Identifier(name).as_string()
+        return identifier(name)
 
     def begin(self, isolation: str) -> None:
         """Start a read-write transaction at this isolation level."""

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from duckdb import DuckDBPyConnection
 
+from boreal.engines.quoting import standard_literal
 from warehouse.query import datetime_input
 from warehouse.query.errors import ROUNDED_BY_RECURSION, StatementError
 from warehouse.query.sql_types import TEMPORAL, family_named
@@ -39,7 +40,7 @@ def check(cursor: DuckDBPyConnection, sql: str, values: Mapping[str, str]) -> No
 
     def inlined(found: re.Match[str]) -> str:
         value = values.get(found[1])
-        return found[0] if value is None else "'" + value.replace("'", "''") + "'"
+        return found[0] if value is None else standard_literal(value)
 
     [(plan,)] = cursor.execute(
         "SELECT json_serialize_plan(?, optimize := false)", [_QUOTED_OR_PARAMETER.sub(inlined, sql)]

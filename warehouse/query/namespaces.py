@@ -18,6 +18,7 @@ from typing import Final
 import duckdb
 from duckdb import DuckDBPyConnection
 
+from boreal.engines.quoting import standard_literal
 from boreal.errors import CorruptData, Failed, MalformedRequest, NotNow
 from boreal.observability import logs
 from boreal.system.files import sync_directory, write_atomic
@@ -186,7 +187,7 @@ class Namespace:
             cursor.execute(f"SHOW TABLES FROM {alias}.main").fetchall()
             return
         cursor.execute(f"DETACH DATABASE IF EXISTS {alias}")
-        path = _literal(str(self._directory / f"{alias}.data"))
+        path = standard_literal(str(self._directory / f"{alias}.data"))
         cursor.execute(f"ATTACH {path} AS {alias} (TYPE duckdb)")
         if database.integration:
             try:
@@ -308,7 +309,7 @@ def _confined_instance(directory: Path, memory_mib: int, limits: Limits) -> Duck
         "integer_division": "true",
         "ieee_floating_point_ops": "false",  # so ln(0) is an error, as in Redshift
         "catalog_error_max_schemas": "0",
-        "allowed_directories": f"[{_literal(f'{directory}/')}]",  # for ATTACH
+        "allowed_directories": f"[{standard_literal(f'{directory}/')}]",  # for ATTACH
         "allowed_configs": "['memory_limit', 'operator_memory_limit']",
         "enable_external_access": "false",
         "lock_configuration": "true",
@@ -320,7 +321,3 @@ def _confined_instance(directory: Path, memory_mib: int, limits: Limits) -> Duck
 
 def _new_alias() -> str:
     return f"db_{secrets.token_hex(8)}"
-
-
-def _literal(text: str) -> str:
-    return "'" + text.replace("'", "''") + "'"

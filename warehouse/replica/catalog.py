@@ -13,10 +13,11 @@ from typing import Final
 
 from duckdb import DuckDBPyConnection
 
+from boreal.engines.quoting import identifier
 from boreal.errors import NewerFormat
 from warehouse.errors import TableFailed
 from warehouse.model import Column, Kind, Table, TableId
-from warehouse.replica.names import HIDDEN_SCHEMA, fold, quote, stored_name
+from warehouse.replica.names import HIDDEN_SCHEMA, fold, stored_name
 from warehouse.replica.types import Scales
 
 FORMAT: Final = 2
@@ -53,7 +54,7 @@ Tables = Mapping[TableId, StoredTable]
 def upgrade(connection: DuckDBPyConnection, database: str) -> None:
     """Upgrade a replicated database to the current format, even if no stream fills it any more."""
     with connection.cursor() as cursor:
-        cursor.execute(f"USE {quote(database)}.main")
+        cursor.execute(f"USE {identifier(database)}.main")
         cursor.begin()
         if _hidden_tables(cursor) and _format(cursor) < FORMAT:
             prepare(cursor)
@@ -121,7 +122,7 @@ def read_published(
 ) -> Table | None:
     """The source table that a view of `database` shows."""
     rows = connection.execute(
-        f"SELECT value FROM {quote(database)}.{_TABLES} WHERE "
+        f"SELECT value FROM {identifier(database)}.{_TABLES} WHERE "
         "lower(json_extract_string(value, '$.table.name')) = lower(?)",
         [name],
     ).fetchall()
@@ -147,13 +148,13 @@ def write_tables(
 
     # Without the database's name, a schema that is named like any database would be ambiguous.
     [(name,)] = connection.execute("SELECT current_database()").fetchall()
-    database = quote(name)
+    database = identifier(name)
     for stored in old:
         connection.execute(f"DROP VIEW {database}.{_view(stored)}")
     # DuckDB cannot drop a schema that is named like its database.
     in_use = {fold(stored.table.schema) for stored in kept + new} | {fold(name), "main", "public"}
     for schema in {fold(stored.table.schema) for stored in old} - in_use:
-        connection.execute(f"DROP SCHEMA {database}.{quote(schema)}")
+        connection.execute(f"DROP SCHEMA {database}.{identifier(schema)}")
     for stored in new:
         _create_view(connection, database, stored)
     entries = {str(key): _encode(stored) if stored else None for key, stored in changed.items()}
@@ -167,13 +168,13 @@ def _check_distinct(tables: list[Table]) -> None:
         if other is not table:
             raise TableFailed(
                 table.id,
-                f"The table {quote(other.schema)}.{quote(other.name)} has the same name in the "
-                "warehouse, which ignores case. Rename one of them.",
+                f"The table {identifier(other.schema)}.{identifier(other.name)} has the same "
+                "name in the warehouse, which ignores case. Rename one of them.",
             )
 
 
 def _view(stored: StoredTable) -> str:
-    return f"{quote(stored.table.schema)}.{quote(stored.table.name)}"
+    return f"{identifier(stored.table.schema)}.{identifier(stored.table.name)}"
 
 
 def _shown(column: Column) -> str:
@@ -187,10 +188,10 @@ def _shown(column: Column) -> str:
 
 def _create_view(connection: DuckDBPyConnection, database: str, stored: StoredTable) -> None:
     columns = ", ".join(
-        f"{_shown(column)} AS {quote(column.name)}" for column in stored.table.columns
+        f"{_shown(column)} AS {identifier(column.name)}" for column in stored.table.columns
     )
     connection.execute(
-        f"CREATE SCHEMA IF NOT EXISTS {database}.{quote(stored.table.schema)};"
+        f"CREATE SCHEMA IF NOT EXISTS {database}.{identifier(stored.table.schema)};"
         f"CREATE VIEW {database}.{_view(stored)} AS SELECT {columns} FROM {stored.sql_name}"
     )
 

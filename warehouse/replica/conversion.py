@@ -13,10 +13,11 @@ from typing import Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from boreal.engines.quoting import identifier
 from warehouse.errors import TableFailed
 from warehouse.model import Column, Key, Kind, Table
 from warehouse.replica import literals
-from warehouse.replica.names import quote, stored_name
+from warehouse.replica.names import stored_name
 from warehouse.replica.types import MAX_DIGITS, Scales, decimal_digits, is_adaptive
 
 _MAX_SHOWN_CHARACTERS: Final = 60
@@ -81,7 +82,7 @@ def unfit_value(table: Table, column: Column, text: str, reason: str) -> TableFa
         text = text[:_MAX_SHOWN_CHARACTERS] + "..."
     return TableFailed(
         table.id,
-        f"Column {quote(column.name)} ({column.source_type or column.kind}) has the value "
+        f"Column {identifier(column.name)} ({column.source_type or column.kind}) has the value "
         f"{text!r}: {reason}. Change the value or the column's type at the source.",
     )
 

@@ -4,16 +4,12 @@ from __future__ import annotations
 
 from typing import Final
 
+from boreal.engines.quoting import identifier
 from warehouse.errors import TableFailed
 from warehouse.model import Column, Table
 
 HIDDEN_SCHEMA: Final = "_boreal"
 _RESERVED_SCHEMAS: Final = frozenset({HIDDEN_SCHEMA, "information_schema", "pg_catalog"})
-
-
-def quote(name: str) -> str:
-    """The name as an SQL identifier."""
-    return '"' + name.replace('"', '""') + '"'
 
 
 def fold(name: str) -> str:
@@ -40,7 +36,8 @@ def check_names(table: Table) -> None:
     if fold(table.schema) in _RESERVED_SCHEMAS:
         raise TableFailed(
             table.id,
-            f"The warehouse reserves the schema name {quote(table.schema)}. Rename the schema.",
+            f"The warehouse reserves the schema name {identifier(table.schema)}. "
+            "Rename the schema.",
         )
     seen: dict[str, str] = {}
     for column in table.columns:
@@ -48,6 +45,6 @@ def check_names(table: Table) -> None:
         if other != column.name:
             raise TableFailed(
                 table.id,
-                f"The columns {quote(other)} and {quote(column.name)} differ only in case, "
-                "which the warehouse ignores. Rename one of them.",
+                f"The columns {identifier(other)} and {identifier(column.name)} differ only in "
+                "case, which the warehouse ignores. Rename one of them.",
             )

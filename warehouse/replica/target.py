@@ -10,6 +10,7 @@ from dataclasses import replace
 import pyarrow as pa
 from duckdb import DuckDBPyConnection
 
+from boreal.engines.quoting import identifier
 from boreal.errors import BorealError, Internal
 from boreal.observability import logs
 from warehouse.model import Change, Table, TableId
@@ -18,7 +19,7 @@ from warehouse.replica.catalog import StoredTable, Tables
 from warehouse.replica.collapse import collapse
 from warehouse.replica.errors import translated
 from warehouse.replica.load import Load
-from warehouse.replica.names import check_names, quote
+from warehouse.replica.names import check_names
 
 _log = logs.Log()
 
@@ -53,7 +54,7 @@ class DuckDbTarget:
         Leaving the block rolls back uncommitted work.
         """
         with translated(), self._connect() as connection:
-            connection.execute(f"USE {quote(self._database)}.main")
+            connection.execute(f"USE {identifier(self._database)}.main")
             yield connection
 
     def state(self) -> Mapping[str, str]:

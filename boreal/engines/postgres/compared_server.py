@@ -16,6 +16,7 @@ from boreal.engines.majors import NO_TRANSACTION_TIMEOUT
 from boreal.engines.postgres.relations import NOT_RDSADMIN
 from boreal.engines.postgres.table_checksum import PLATFORM, SETTINGS, row_hash
 from boreal.engines.postgres.wal_positions import REPLAY_LSN
+from boreal.engines.quoting import identifier, literal
 from boreal.errors import BorealError, EngineError, NotNow, Refused, Unreachable
 from boreal.names import DATABASES
 
@@ -309,11 +310,6 @@ class PostgresServer:
         return self._connection
 
 
-def literal(text: str) -> str:
-    """Quote a string, whose bytes need not be UTF-8."""
-    return "E'" + text.replace("\\", "\\\\").replace("'", "''") + "'"
-
-
 def _is_from_users_function(error: psycopg.Error) -> bool:
     """Whether the error arose in a function that the query calls, and not in the query itself."""
     innermost = (error.diag.context or "").partition("\n")[0]
@@ -327,7 +323,7 @@ def _value(column: str, definitions: Definitions, own: Definition) -> str:
     Where the types differ it converts by way of text, as logical replication does.
     """
     source, replica = definitions.source.columns[column], definitions.replica.columns[column]
-    name = '"' + column.replace('"', '""') + '"'  # the majors have different keywords
+    name = identifier(column)  # the majors have different keywords
     if {source.type, replica.type} == {"real", "double precision"}:
         return f"{name}::real"  # ALTER TABLE widens a value to other digits than replication
     if own.columns[column].type == replica.type or not replica.has_builtin_type:

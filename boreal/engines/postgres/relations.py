@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final, LiteralString
 
 from boreal.engines.postgres.predefined_roles import FIXED_OIDS, RDSADMIN
+from boreal.engines.quoting import literal
 
 # ruff: noqa: S608 - the queries are composed of constants and quoted names
 
@@ -67,7 +68,7 @@ SET_SEQUENCES: Final[LiteralString] = (
 _SEQUENCES_PER_QUERY: Final = 200
 
 
-def sequence_queries(names: Sequence[str], literal: Callable[[str], str]) -> Iterator[str]:
+def sequence_queries(names: Sequence[str]) -> Iterator[str]:
     """Queries for the quoted name, `last_value` and `is_called` of each of these sequences."""
     queries = [f"select {literal(name)}, last_value, is_called from {name}" for name in names]
     for start in range(0, len(queries), _SEQUENCES_PER_QUERY):

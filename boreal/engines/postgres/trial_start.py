@@ -25,6 +25,7 @@ from typing import Final
 
 from boreal.engines.downloads import cached_download
 from boreal.engines.postgres.binaries import TOOL_TIMEOUT_S, PostgresBinaries
+from boreal.engines.quoting import literal
 from boreal.errors import BadUsage, ProcessFailed
 from boreal.observability import logs
 from boreal.system.cached_files import ensure_file
@@ -47,7 +48,7 @@ _QUERY: Final = """copy (select encode(convert_to(json_agg(s)::text, 'UTF8'), 'h
     select lower(name) as name, setting as value, context, vartype as kind,
         coalesce(boot_val, '') as default, short_desc as description,
         coalesce(array_to_string(enumvals, ','), min_val || '-' || max_val, '') as allowed
-    from pg_settings) as s) to '{path}'""".replace("\n", " ")
+    from pg_settings) as s) to {path}""".replace("\n", " ")
 _MIB: Final = 1024 * 1024
 
 _one_at_a_time = threading.Lock()
@@ -114,7 +115,7 @@ def _start(engine: PostgresBinaries, configuration: str) -> Mapping[str, Setting
         result = directory / _RESULT
         statements = [f"load '{name}'" for name in _ON_DEMAND if engine.has_library(name)]
         statements += ["set standard_conforming_strings = on"]
-        statements += [_QUERY.format(path=str(result).replace("'", "''"))]
+        statements += [_QUERY.format(path=literal(str(result)))]
         _postgres(engine, "--single", *where, "template1", script="\n".join(statements) + "\n")
         rows = json.loads(bytes.fromhex(result.read_text()))
     return {row["name"]: Setting(**row) for row in rows}

@@ -15,6 +15,7 @@ from boreal.engines import POSTGRES
 from boreal.engines.majors import MAJORS, Major
 from boreal.engines.postgres.extensions import CONTRIB, POLICIES
 from boreal.engines.postgres.predefined_roles import INITIAL_MEMBERSHIP
+from boreal.engines.quoting import literal
 from boreal.engines.versions import untested
 from boreal.errors import BorealError, Unreachable
 from data_import.postgres.capabilities import Capabilities
@@ -29,7 +30,7 @@ from data_import.postgres.checks import (
 from data_import.postgres.contents import major_version
 from data_import.postgres.databases import read_database
 from data_import.postgres.roles import BUILT_IN, check_roles, read_roles
-from data_import.postgres.server import Server, Session, column, literal, run, value
+from data_import.postgres.server import Server, Session, column, run, value
 from data_import.source import Finding, left_behind, note, refused
 
 # ruff: noqa: S608 - the queries are composed of constants

@@ -8,8 +8,9 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from boreal.engines.postgres.relations import RELATIONS
+from boreal.engines.quoting import literal
 from data_import.postgres.physical.checks import DATABASES
-from data_import.postgres.server import Server, Session, column, literal, run
+from data_import.postgres.server import Server, Session, column, run
 
 # ruff: noqa: S608 - names are quoted by the server
 

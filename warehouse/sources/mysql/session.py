@@ -13,6 +13,7 @@ import aiomysql
 import pymysql
 from pymysql.constants import CLIENT, ER
 
+from boreal.engines.mysql.tokens import quote_name
 from boreal.errors import Failed, NotNow, Unreachable
 from warehouse.interfaces import Access, Connect
 from warehouse.sources.mysql.wire import Packets
@@ -198,4 +199,4 @@ async def connected(connect: Connect) -> AsyncIterator[Session]:
 
 def quoted(*names: str) -> str:
     """Quote names with backticks, and join them with dots into an identifier."""
-    return ".".join("`" + name.replace("`", "``") + "`" for name in names)
+    return ".".join(map(quote_name, names))

@@ -158,16 +158,6 @@ class Connection:
         return True
 
 
-def identifier(name: str) -> str:
-    """A name, quoted for SQL."""
-    return '"' + name.replace('"', '""') + '"'
-
-
-def literal(text: str) -> str:
-    """A string, quoted for SQL."""
-    return "'" + text.replace("'", "''") + "'"
-
-
 def _rows(result: pq.abc.PGresult) -> Rows:
     return [
         [

@@ -15,11 +15,12 @@ from typing import Final
 import pyarrow as pa
 from pyarrow import csv
 
+from boreal.engines.quoting import identifier
 from boreal.errors import EngineError, NotNow, Unreachable
 from boreal.types import parse_lsn
 from warehouse.errors import TableFailed
 from warehouse.model import Position, Table, TableId
-from warehouse.sources.postgres.connection import Connection, identifier
+from warehouse.sources.postgres.connection import Connection
 from warehouse.sources.postgres.description import MONEY, Description, table_of
 
 EMPTY_COMMIT: Final = "select pg_logical_emit_message(true, 'boreal', '')"

@@ -12,12 +12,13 @@ from typing import Final
 
 from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.engines.postgres.relations import ENABLE_LOGICAL
+from boreal.engines.quoting import literal
 from boreal.errors import BadUsage, EngineError, NotNow, Unreachable
 from boreal.types import Lsn, format_lsn, parse_lsn
 from warehouse.errors import DatabaseMissing, PositionLost, SourceInactive
 from warehouse.interfaces import Connect, Includes
 from warehouse.model import Event, Position, Table, TableId
-from warehouse.sources.postgres.connection import TIMEOUT_S, Connection, literal
+from warehouse.sources.postgres.connection import TIMEOUT_S, Connection
 from warehouse.sources.postgres.decoder import Decoder
 from warehouse.sources.postgres.description import table_of
 from warehouse.sources.postgres.snapshot import (

@@ -19,6 +19,7 @@ from boreal.comparison.server import Pair, Server, Table
 from boreal.engines.postgres import search_path
 from boreal.engines.postgres.compared_server import PostgresServer, connector
 from boreal.engines.postgres.relations import ENABLE_LOGICAL
+from boreal.engines.quoting import literal
 from boreal.errors import BadUsage, Failed, NotNow
 from boreal.rpc.generated.compute_pb2 import BlueContents, BlueGreenRequest, BlueGreenResponse
 from boreal.types import format_lsn
@@ -277,7 +278,7 @@ class PostgresDeployment(Deployment):
         inherited = "select database::text, gid from pg_prepared_xacts"
         for database, name in await _rows(session, inherited):
             async with self._server.connect(database) as connection:
-                await _run(connection, f"rollback prepared {_literal(name)}")
+                await _run(connection, f"rollback prepared {literal(name)}")
         for database in await catalog.open_databases(session):
             async with self._server.connect(database) as connection:
                 await _empty_unlogged_tables(connection)
@@ -360,7 +361,7 @@ class PostgresDeployment(Deployment):
 
         A worker notes a keepalive's position after it has applied all that came before.
         """
-        behind = f"select {_WORKERS} and (latest_end_lsn >= {_literal(position)}) is not true"
+        behind = f"select {_WORKERS} and (latest_end_lsn >= {literal(position)}) is not true"
         return not await _rows(await self._server.session(), behind)
 
     async def set_counters(self, contents: BlueContents) -> None:
@@ -412,12 +413,12 @@ async def _subscribe(connection: Connection, slot: str, login: str, start: str) 
     """
     own = f"from pg_subscription where subname = '{slot}'"
     if await _rows(connection, f"select {own}"):
-        await _run(connection, f"alter subscription {slot} connection {_literal(login)}")
+        await _run(connection, f"alter subscription {slot} connection {literal(login)}")
         return
     async with connection.transaction():
         await _run(
             connection,
-            f"create subscription {slot} connection {_literal(login)} publication {NAME} with ("
+            f"create subscription {slot} connection {literal(login)} publication {NAME} with ("
             "create_slot = false, copy_data = false, streaming = off, synchronous_commit = local)",
         )
         await _run(
@@ -438,10 +439,6 @@ async def _unsubscribe(connection: Connection) -> None:
 async def _complaints(connection: Connection, queries: Mapping[str, str]) -> list[str]:
     found = {text: await _rows(connection, query) for query, text in queries.items()}
     return [f"{text}: {listed(name for (name,) in rows)}" for text, rows in found.items() if rows]
-
-
-def _literal(text: str) -> str:
-    return sql.Literal(text).as_string()
 
 
 async def _run(connection: Connection, statements: str) -> None:

@@ -11,8 +11,8 @@ from typing import Final, NamedTuple
 
 from boreal.comparison.server import Pair, Server, Table
 from boreal.engines.postgres import stemming
-from boreal.engines.postgres.compared_server import literal
 from boreal.engines.postgres.relations import NAME_VERSIONS
+from boreal.engines.quoting import literal
 from compute_node.engines.blue_green import NAME
 from compute_node.engines.postgres.blue_green.limits import ALL_RELATIONS
 from compute_node.engines.postgres.server.conversion_sql import FIRST_USER_OID

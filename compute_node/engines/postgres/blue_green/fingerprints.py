@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from boreal.engines.postgres.compared_server import literal
+from boreal.engines.quoting import literal
 from compute_node.config import ADMIN
 from compute_node.engines.blue_green import NAME
 from compute_node.engines.postgres.server.conversion_sql import FIRST_USER_OID

@@ -7,7 +7,6 @@ from typing import Final
 
 import psycopg
 
-from boreal.engines.postgres.compared_server import literal
 from boreal.engines.postgres.relations import SET_SEQUENCES, sequence_queries
 from boreal.errors import Failed
 from boreal.rpc.generated.compute_pb2 import BlueContents
@@ -34,7 +33,7 @@ async def read(blue: Connection, database: str) -> list[BlueContents.Sequence]:
     names = [name for (name,) in await rows(blue, _NAMES)]
     return [
         BlueContents.Sequence(database=database, name=name, last_value=value, is_called=is_called)
-        for query in sequence_queries(names, literal)
+        for query in sequence_queries(names)
         for name, value, is_called in await rows(blue, query)
     ]
 

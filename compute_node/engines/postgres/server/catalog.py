@@ -22,6 +22,7 @@ from psycopg import sql
 
 from boreal.engines.majors import Major
 from boreal.engines.postgres.predefined_roles import FIXED_OIDS, RDS_PASSWORD, RDSADMIN
+from boreal.engines.quoting import literal
 from boreal.observability import logs
 from compute_node.config import ADMIN, MASTER
 from compute_node.engines.postgres.names import DATABASE
@@ -217,9 +218,8 @@ def _unless_circular(grant: str) -> str:
 
 def new_volume_sql(password: str, major: Major) -> list[str]:
     """The statements for a new volume's master user and shared objects, after `role_sql`."""
-    literal = "'" + password.replace("'", "''") + "'"
     return [
-        f"create role {MASTER} login createdb createrole password {literal}",
+        f"create role {MASTER} login createdb createrole password {literal(password)}",
         f"alter database {DATABASE} owner to {MASTER}",
         *_major_sql(major),
         *volume_sql(CatalogVersion()),
