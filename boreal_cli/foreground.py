@@ -6,7 +6,7 @@ import asyncio
 import signal
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -31,6 +31,7 @@ from boreal.operations.up_options import UpOptions
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.urls import connection_string
 from boreal_cli import init_scripts
+from boreal_cli.listen_options import ListenOptions
 from boreal_cli.summary import Terminal
 from boreal_cli.wait import serving
 from boreal_launcher import AS_MODULE
@@ -39,18 +40,7 @@ _CHECK_S: Final = 1.0
 _CHECK_TIMEOUT_S: Final = 5.0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ServicePorts:
-    """The host and ports of the health check, the web console and the rehearsal endpoints."""
-
-    host: str
-    health: int
-    console: int | None
-    rehearsal: int | None
-    """The port of the rehearsal writer endpoint. The reader endpoint has the next port."""
-
-
-def run(options: UpOptions, at: ServicePorts, rehearsal: Rehearsal) -> None:
+def run(options: UpOptions, at: ListenOptions, rehearsal: Rehearsal) -> None:
     """Start the fleet, serve until SIGINT, SIGTERM or SIGHUP, and stop it. Raises BorealError."""
     data_dir, terminal = options.data_dir, Terminal()
     interrupt_on_termination()
@@ -67,12 +57,12 @@ def run(options: UpOptions, at: ServicePorts, rehearsal: Rehearsal) -> None:
             config = bring_up(options, terminal)
             try:
                 init_scripts.run_remaining(config, terminal)
-                summary = _summary(config, options.aws_port, at.rehearsal)
+                summary = _summary(config, options.aws_port, at.rehearsal_port)
             except ProcessFailed as error:  # it keeps running, so that the user can look
                 summary = f"\nBoreal is not ready: {error.message}"
             with ExitStack() as stack:
-                if at.rehearsal and not init_progress.is_pending(data_dir):
-                    stack.enter_context(serving_at(config, rehearsal, at.host, at.rehearsal))
+                if at.rehearsal_port and not init_progress.is_pending(data_dir):
+                    stack.enter_context(serving_at(config, rehearsal, at.host, at.rehearsal_port))
                 asyncio.run(_serve(config, at, summary))
         finally:
             take_down(data_dir, terminal)
@@ -88,11 +78,11 @@ def _check_stopped(data_dir: Path) -> None:
         raise BadUsage(f"the cluster runs in the background; stop it with `boreal down{where}`")
 
 
-def _checked_ports(options: UpOptions, at: ServicePorts) -> tuple[int, ...]:
+def _checked_ports(options: UpOptions, at: ListenOptions) -> tuple[int, ...]:
     """The ports that the user named, except the first cluster's endpoints'. Raises BadUsage if one
     is taken or named twice.
     """
-    wanted = {"aws": options.aws_port, "health": at.health, "console": at.console}
+    wanted = {"aws": options.aws_port, "health": at.health_port, "console": at.console_port}
     for name, port in wanted.items():
         if port and ([*wanted.values()].count(port) > 1 or not ports.is_free(port, at.host)):
             raise BadUsage(f"port {port} is taken; choose another --{name}-port")
@@ -100,7 +90,9 @@ def _checked_ports(options: UpOptions, at: ServicePorts) -> tuple[int, ...]:
     taken = {*wanted.values(), writer, writer + 1}
     ranges = {
         "other --instance-ports": (options.exposure or Exposure()).ports_by_instance().values(),
-        "another --rehearsal-port": (at.rehearsal, at.rehearsal + 1) if at.rehearsal else (),
+        "another --rehearsal-port": (at.rehearsal_port, at.rehearsal_port + 1)
+        if at.rehearsal_port
+        else (),
     }
     for remedy, its_ports in ranges.items():
         for port in its_ports:
@@ -130,14 +122,14 @@ def _summary(config: ClusterConfig, aws_port: int | None, rehearsal_port: int | 
     )
 
 
-async def _serve(config: ClusterConfig, at: ServicePorts, summary: str) -> None:
+async def _serve(config: ClusterConfig, at: ListenOptions, summary: str) -> None:
     stopping, ready = asyncio.Event(), not init_progress.is_pending(config.data_dir)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is not signal.SIG_IGN:  # as under nohup
             asyncio.get_running_loop().add_signal_handler(number, stopping.set)
     about = {"component": "serve", "name": "serve"}
     async with (
-        served(at.host, at.health, list, about=about, ready=lambda: ready),
+        served(at.host, at.health_port, list, about=about, ready=lambda: ready),
         _console(config.data_dir, at),
     ):
         click.echo(summary)
@@ -171,17 +163,17 @@ async def _is_ready(data_dir: Path) -> bool:
 
 
 @asynccontextmanager
-async def _console(data_dir: Path, at: ServicePorts) -> AsyncIterator[None]:
+async def _console(data_dir: Path, at: ListenOptions) -> AsyncIterator[None]:
     """Run the web console as a child process during the block, if it has a port.
 
     The console prints its own errors. Its end is no reason to stop the databases.
     """
-    if at.console is None:
+    if at.console_port is None:
         yield
         return
     process = await asyncio.create_subprocess_exec(
         *(*AS_MODULE, "boreal_cli.main", "console", "--no-open"),
-        *(f"--data-dir={data_dir}", f"--host={at.host}", f"--port={at.console}"),
+        *(f"--data-dir={data_dir}", f"--host={at.host}", f"--port={at.console_port}"),
         stdin=asyncio.subprocess.DEVNULL,
     )
     try:

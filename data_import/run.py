@@ -14,12 +14,13 @@ from boreal.engines import POSTGRES, locales, majors
 from boreal.errors import BadUsage, BorealError, Failed
 from boreal.local import stored_catalog
 from boreal.local.cluster import ClusterConfig
-from boreal.model.capacity import CapacityRange
 from boreal.model.identifiers import ask_for_aurora_version
 from boreal.model.import_record import Record, Stage, record_of
+from boreal.model.like_aurora import as_settings
 from boreal.names import check_name
 from boreal.operations import clusters
 from boreal.operations.interrupt import Interrupted, interrupt_on_termination
+from boreal.operations.new_cluster import NewCluster
 from boreal.operations.pausing import choose_pause_after_s
 from boreal.operations.printable import printable
 from boreal.operations.reporter import Reporter, Silent
@@ -49,36 +50,32 @@ def begin(
     destination: Destination,
     source: Source,
     given: str,
+    new: NewCluster,
     *,
     method: Method,
-    port: int | None,
-    pause_after_s: int | None,
-    encrypt: bool,
-    retention_days: int | None,
+    major: int,
+    aurora_version: str,
     reporter: Reporter,
-    capacity: CapacityRange | None = None,
-    major: int = 0,
-    aurora_version: str = "",
-    settings: Mapping[str, str],
 ) -> str:
     """Create the cluster and copy a checked source into it; return its connection string.
 
     A failure or Ctrl-C aborts the import. After the restart of a server it starts over.
     """
     spec = clusters.new_spec(destination.name, "", None)
-    spec.engine, spec.major, spec.encrypted = source.engine, major, encrypt
-    spec.backup_retention_days = default_retention(destination.place, retention_days)
-    set_range(spec, capacity)
+    spec.engine, spec.major, spec.encrypted = source.engine, major, new.encrypt
+    spec.backup_retention_days = default_retention(destination.place, new.retention_days)
+    set_range(spec, new.capacity)
     ask_for_aurora_version(spec, aurora_version)
     if method is Method.PHYSICAL:
         spec.origin.physical_import = True
     elif spec.engine == POSTGRES:
         spec.locale = locales.DEFAULT  # the checks have told the user that `postgres` gets this one
-    pause_after_s = choose_pause_after_s(spec, destination.runtime(), pause_after_s)
+    pause_after_s = choose_pause_after_s(spec, destination.runtime(), new.pause_after_s)
+    settings = as_settings(asked=new.server.like_aurora)
     if isinstance(source, ConfiguredSource):
         settings = {**source.initial_settings(), **settings}
     attempt = partial(
-        _attempt, destination, source, given, spec, settings, port, pause_after_s, reporter
+        _attempt, destination, source, given, spec, settings, new.port, pause_after_s, reporter
     )
     for _ in range(_ATTEMPTS - 1):
         try:

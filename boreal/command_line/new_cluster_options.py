@@ -1,10 +1,9 @@
-"""The options of `boreal create`, which `rehearse` and `exec --throwaway` take too."""
+"""The options of `boreal create`, which `rehearse`, `exec --throwaway` and `import` share."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import wraps
-from typing import Any
+from inspect import signature
+from typing import TYPE_CHECKING
 
 import click
 
@@ -12,15 +11,20 @@ from boreal.client.durations import Duration
 from boreal.command_line.backup_options import retention_option
 from boreal.command_line.capacity_options import capacity_option
 from boreal.command_line.given_options import on_command_line, was_named
+from boreal.command_line.option_groups import Decorator, option_group
 from boreal.engines import POSTGRES, lookup, majors
 from boreal.errors import BadUsage
 from boreal.model.capacity import CapacityRange
 from boreal.names import ENGINE_TITLES
+from boreal.operations.server_options import ServerOptions
+
+if TYPE_CHECKING:
+    from boreal.operations.new_cluster import NewCluster
 
 _PAUSE_S = 300
 _NEWEST_BUILD = majors.MAJORS[max(majors.MAJORS)].bundled
 
-version_option = click.option(
+_version_option = click.option(
     "--engine-version",
     metavar="MAJOR",
     help="Run this major version of PostgreSQL in a new cluster; Boreal supports "
@@ -28,12 +32,12 @@ version_option = click.option(
     "name the version of Aurora whose SQL it accepts: 3, a release such as 3.08.2, or 8.4.  "
     f"[default: {majors.DEFAULT.number}, or 8.4]",
 )
-locale_option = click.option(
+_locale_option = click.option(
     "--locale",
     metavar="NAME",
     help="Sort text by this locale in a new PostgreSQL cluster.  [default: Aurora's en_US.UTF-8]",
 )
-like_aurora_option = click.option(
+_like_aurora_option = click.option(
     "--like-aurora/--no-like-aurora",
     default=None,
     help="Choose whether the cluster refuses what Aurora refuses, or only logs it. This is the "
@@ -57,36 +61,25 @@ pause_option = click.option(
     "--capacity has a minimum above 0. With the Docker runtime, it applies only if that "
     "minimum is 0.",
 )
-encrypt_option = click.option(
+_encrypt_option = click.option(
     "--encrypt",
     is_flag=True,
     help="Encrypt the cluster's volume at rest. Its clones are encrypted too.",
 )
-_OPTIONS = {
-    "port": port_option,
-    "capacity": capacity_option(),
-    "pause_after": pause_option,
-    "encrypt": encrypt_option,
-    "retention": retention_option,
-    "engine": click.option(
-        "--engine",
-        type=click.Choice(list(ENGINE_TITLES)),
-        help="Run this database engine. PostgreSQL and MySQL clusters can share one fleet.  "
-        f"[default: {POSTGRES}]",
-    ),
-    "engine_version": version_option,
-    "locale": locale_option,
-    "like_aurora": like_aurora_option,
-    "settings": click.option(
-        "--setting",
-        "settings",
-        multiple=True,
-        metavar="NAME=VALUE",
-        help="Create the cluster with this server setting. You can repeat this option. MySQL's "
-        "lower_case_table_names cannot be changed later.",
-    ),
-}
-"""The options' decorators, by the names of their parameters."""
+_engine_option = click.option(
+    "--engine",
+    type=click.Choice(list(ENGINE_TITLES)),
+    help="Run this database engine. PostgreSQL and MySQL clusters can share one fleet.  "
+    f"[default: {POSTGRES}]",
+)
+_setting_option = click.option(
+    "--setting",
+    "settings",
+    multiple=True,
+    metavar="NAME=VALUE",
+    help="Create the cluster with this server setting. You can repeat this option. MySQL's "
+    "lower_case_table_names cannot be changed later.",
+)
 
 
 def pause_with(capacity: CapacityRange | None, pause_after_s: int) -> int | None:
@@ -99,26 +92,46 @@ def pause_with(capacity: CapacityRange | None, pause_after_s: int) -> int | None
     return 0 if capacity and capacity.min_acu else None
 
 
-def new_cluster_options(verb: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options for a new cluster to a verb, which gets them as `new`, a `NewCluster`."""
+def server_options(engine_option: Decorator, *, has_locale: bool = True) -> Decorator:
+    """Make the decorator that gives a verb `server`, a `ServerOptions`.
 
-    @wraps(verb)
-    def run(*arguments: Any, **options: Any) -> Any:
-        from boreal.operations.new_cluster import NewCluster
+    The help of --engine differs from verb to verb, so the caller declares that option.
+    """
+    locale = [_locale_option] if has_locale else []
+    options = (engine_option, _version_option, *locale, _like_aurora_option)
+    return option_group("server", ServerOptions, *options)
 
-        given = {name: options.pop(name) for name in _OPTIONS}
-        engine, settings = given["engine"] or POSTGRES, given.pop("settings")
-        new = NewCluster(
-            pause_after_s=pause_with(given["capacity"], given.pop("pause_after")),
-            retention_days=given.pop("retention"),
-            settings=lookup(engine).settings.parse(settings) if settings else {},
-            **given,
-        )
-        return verb(*arguments, new=new, **options)
 
-    for option in reversed(_OPTIONS.values()):
-        option(run)
-    return run
+def _new_cluster(
+    *,
+    port: int | None,
+    capacity: CapacityRange | None,
+    pause_after: int,
+    encrypt: bool,
+    retention: int | None,
+    server: ServerOptions,
+    settings: tuple[str, ...] = (),
+) -> NewCluster:
+    from boreal.operations.new_cluster import NewCluster
+
+    return NewCluster(
+        port=port,
+        capacity=capacity,
+        pause_after_s=pause_with(capacity, pause_after),
+        encrypt=encrypt,
+        retention_days=retention,
+        server=server,
+        settings=lookup(server.engine or POSTGRES).settings.parse(settings) if settings else {},
+    )
+
+
+_SHARED = (port_option, capacity_option(), pause_option, _encrypt_option, retention_option)
+new_cluster_options = option_group(
+    "new", _new_cluster, *_SHARED, server_options(_engine_option), _setting_option
+)
+"""The decorator that gives a verb `new`, a `NewCluster`."""
+imported_cluster_options = option_group("new", _new_cluster, *_SHARED)
+"""The decorator that gives `import` its `NewCluster`. `server_options` must stand above it."""
 
 
 def refuse_new_cluster_options(remedy: str, *, but: tuple[str, ...] = ()) -> None:
@@ -126,7 +139,8 @@ def refuse_new_cluster_options(remedy: str, *, but: tuple[str, ...] = ()) -> Non
     named in `but`.
     """
     context = click.get_current_context()
+    members = {*signature(_new_cluster).parameters, *signature(ServerOptions).parameters}
     for option in context.command.params:
         name = option.name or ""
-        if name in _OPTIONS and name not in but and on_command_line(context, name):
+        if name in members and name not in but and on_command_line(context, name):
             raise BadUsage(f"{option.opts[0]} is for a new cluster; {remedy}")

@@ -37,7 +37,7 @@ def renew_replicator(config: ClusterConfig, options: UpOptions, processes: Local
         return False
     command = command_line(config, REPLICATOR)
     had = environment.store_variables_of(processes.status(REPLICATOR).pid)
-    given = environment.renewed(had, os.environ) if options.archive_url else had
+    given = environment.renewed(had, os.environ) if options.backups.archive else had
     if record.command == command and given == had:
         return False
     processes.restart(REPLICATOR, command)

@@ -56,18 +56,22 @@ def major_of(options: UpOptions, before: ClusterConfig | None) -> int:
     Raises BadUsage if another is asked for than the existing cluster, or its primary, has.
     """
     fixed = _fixed_by(options, before)
-    engine = options.engine or (fixed.engine if fixed else None)
-    asked = chosen_major(engine, options.engine_version)
-    if fixed and options.engine_version and asked != fixed.major:
+    engine = options.server.engine or (fixed.engine if fixed else None)
+    asked = chosen_major(engine, options.server.engine_version)
+    if fixed and options.server.engine_version and asked != fixed.major:
         raise BadUsage(
             f"{'this cluster' if before else 'its primary'} runs PostgreSQL "
             f"{majors.numbered(fixed.major).number}. For another major version, "
-            f"use `boreal create NAME --engine-version {options.engine_version}`, or `boreal "
-            "upgrade --allow-major-version-upgrade`"
+            f"use `boreal create NAME --engine-version {options.server.engine_version}`, or "
+            "`boreal upgrade --allow-major-version-upgrade`"
         )
     if fixed:
         return fixed.major
-    if not options.engine_version and options.postgres not in {None, "", builds.BUNDLED}:
+    if not options.server.engine_version and options.builds.postgres not in {
+        None,
+        "",
+        builds.BUNDLED,
+    }:
         return majors.stored(majors.ORIGINAL)  # that option names an installation of it
     return asked
 
@@ -76,7 +80,7 @@ def aurora_version_of(options: UpOptions, engine: str, before: ClusterConfig | N
     """The first cluster's version of Aurora MySQL for `boreal up`. Raises BadUsage if it must have
     another than is asked for.
     """
-    fixed, asked = _fixed_by(options, before), options.engine_version
+    fixed, asked = _fixed_by(options, before), options.server.engine_version
     if not fixed:
         return chosen_aurora_version(engine, asked)
     if engine == MYSQL and asked and not aurora_versions.satisfies(fixed.aurora_version, asked):
@@ -92,9 +96,9 @@ def _fixed_by(options: UpOptions, before: ClusterConfig | None) -> ClusterConfig
     """The cluster whose engine version the fleet's first cluster must have: itself if it exists, or
     the primary of a new secondary. None if the version is free to choose.
     """
-    if before or not options.secondary_of:
+    if before or not options.regions.secondary_of:
         return before
-    return cluster.load(options.secondary_of.absolute())
+    return cluster.load(options.regions.secondary_of.absolute())
 
 
 def locale_of(
@@ -103,21 +107,21 @@ def locale_of(
     """The locale for a new first cluster; empty for the default, or if the cluster exists. Raises
     BadUsage.
     """
-    if before or options.secondary_of:
-        if options.locale:
+    if before or options.regions.secondary_of:
+        if options.server.locale:
             reporter.notice("--locale is only for a new, empty cluster; this one keeps its locale")
         return ""
-    return locales.of_new_cluster(options.locale, engine, reporter.notice)
+    return locales.of_new_cluster(options.server.locale, engine, reporter.notice)
 
 
 def first_postgres(options: UpOptions, before: ClusterConfig | None) -> str:
     """The installation of PostgreSQL that the first cluster will run."""
     major = majors.numbered(major_of(options, before))
     if before:
-        own = "" if options.postgres else _working_build(before)
+        own = "" if options.builds.postgres else _working_build(before)
     else:
         default = build_choices.default_source(options.data_dir / ENGINE, major)
-        own = chosen_build(options.engine_version) or default
+        own = chosen_build(options.server.engine_version) or default
     return own or (postgres_of(options, before) if major is majors.ORIGINAL else major.bundled)
 
 
@@ -136,11 +140,11 @@ def postgres_of(options: UpOptions, before: ClusterConfig | None) -> str:
     """The PostgreSQL to run: the requested one, else the recorded one. Raises BadUsage if
     unusable.
     """
-    if before and not options.postgres:
+    if before and not options.builds.postgres:
         return before.fleet.postgres
-    if not options.postgres:
+    if not options.builds.postgres:
         return default_postgres()
-    chosen = postgres_installation.resolve(options.postgres)
+    chosen = postgres_installation.resolve(options.builds.postgres)
     if chosen != postgres_installation.BUNDLED:
         version = (
             chosen if is_version(chosen) else postgres_installation.locate(Path(chosen)).version
@@ -182,9 +186,9 @@ def check_replacement(first: ClusterConfig, postgres: str) -> None:
 
 def mysql_of(options: UpOptions, before: ClusterConfig | None) -> str:
     """The MySQL to run: the requested one, else the recorded one. Raises BadUsage if unusable."""
-    if before and not options.mysql:
+    if before and not options.builds.mysql:
         return before.fleet.mysql
-    return mysql_installation.resolve(options.mysql)
+    return mysql_installation.resolve(options.builds.mysql)
 
 
 def check_prerequisites(engine: str, installation: str, engine_dir: Path) -> None:

@@ -99,18 +99,20 @@ def bring_up(options: UpOptions, reporter: Reporter | None = None) -> ClusterCon
                 pending = pending_change.read(options.data_dir)
         finally:
             remove_partial(options.data_dir, keep=found)
-        start = Start(config, processes, reporter, options.round_trip_ms)
+        start = Start(config, processes, reporter, options.regions.round_trip_ms)
         where = where_option(options.data_dir)
         with on_interrupt(lambda: _undo(start.started, processes, reporter, where)):
             renewed = renew_replicator(config, options, processes)
             config = start.run()
             restart_with_key(config, processes, reporter)
             asyncio.run(_send_options(config, options, pending))
-            if options.like_aurora is not None:
-                asyncio.run(set_for_cluster(config, reporter, asked=options.like_aurora))
+            if options.server.like_aurora is not None:
+                asyncio.run(set_for_cluster(config, reporter, asked=options.server.like_aurora))
             serve_if_used(config)
     # Only then does the replicator have this command's credentials.
-    if config.fleet.archive_url and (options.archive_url or renewed or REPLICATOR in start.started):
+    if config.fleet.archive_url and (
+        options.backups.archive or renewed or REPLICATOR in start.started
+    ):
         check_archive(config, reporter)
     return config
 

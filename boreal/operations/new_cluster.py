@@ -11,7 +11,7 @@ from boreal.local.cluster import ClusterConfig
 from boreal.local.ports import free_ports
 from boreal.model.capacity import CapacityRange
 from boreal.operations.reporter import Reporter
-from boreal.operations.up_options import UpOptions
+from boreal.operations.server_options import ServerOptions
 
 if TYPE_CHECKING:
     from boreal.rpc.generated.catalog_pb2 import ClusterSpec
@@ -27,10 +27,7 @@ class NewCluster:
     """The idle time after which the cluster pauses; 0 for never."""
     encrypt: bool = False
     retention_days: int | None = None
-    engine: str | None = None
-    engine_version: str | None = None
-    locale: str | None = None
-    like_aurora: bool | None = None
+    server: ServerOptions = field(default_factory=ServerOptions)
     settings: Mapping[str, str] = field(default_factory=dict)
 
     def start_fleet(
@@ -40,6 +37,7 @@ class NewCluster:
         import asyncio
 
         from boreal.operations.lifecycle import bring_up  # `boreal exec` does without gRPC
+        from boreal.operations.up_options import BackupOptions, EncryptionOptions, UpOptions
 
         port, reader_port = (self.port, None) if self.port else free_ports(2)
         options = UpOptions(
@@ -48,12 +46,9 @@ class NewCluster:
             reader_port=reader_port,
             readers=readers,
             capacity=self.capacity,
-            encrypt=self.encrypt,
-            retention_days=self.retention_days,
-            engine=self.engine,
-            engine_version=self.engine_version,
-            locale=self.locale,
-            like_aurora=self.like_aurora,
+            encryption=EncryptionOptions(encrypt=self.encrypt),
+            backups=BackupOptions(retention_days=self.retention_days),
+            server=self.server,
             settings=self.settings,
         )
         config = bring_up(options, reporter)

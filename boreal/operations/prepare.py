@@ -59,21 +59,6 @@ from boreal.operations.tested_versions import check_installation
 from boreal.operations.up_options import UpOptions
 
 _PORT_FREE_BOUND_S = 3.0
-_AS_ASKED = (
-    "history_bytes",
-    "history_s",
-    "backtrack_wal_bytes",
-    "cache_bytes",
-    "insecure",
-    "archive_url",
-    "archive_timeout_s",
-    "backup_wal_bytes",
-    "replace_after_s",
-    "scrub_interval_s",
-    "exposure",
-    "master_password",
-)
-"""The options of `boreal up` that are copied to the fleet's configuration under the same names."""
 _DUMP_TOOLS = {POSTGRES: "pg_dump", MYSQL: "mysqldump"}
 
 
@@ -91,10 +76,10 @@ def prepare_config(
     if the cluster cannot start with them.
     """
     before = former(options.data_dir)
-    engine = engine_of(options.engine, before)
+    engine = engine_of(options.server.engine, before)
     postgres, mysql = postgres_of(options, before), mysql_of(options, before)
     engine_dir = before.fleet.engine_dir if before else options.data_dir
-    allow, had = options.allow_untested, before.fleet if before else None
+    allow, had = options.builds.allow_untested, before.fleet if before else None
     check_installation(POSTGRES, postgres, had.postgres if had else None, reporter, allow=allow)
     check_installation(MYSQL, mysql, had.mysql if had else None, reporter, allow=allow)
     major, version = major_of(options, before), aurora_version_of(options, engine, before)
@@ -114,7 +99,7 @@ def prepare_config(
     copies = config.fleet.page_copies
     config = _with_same_key(config, options) if before else _with_first_key(config, options)
     has_key = _check_key(config, reporter)
-    if options.page_copies not in {None, copies}:
+    if options.storage.page_copies not in {None, copies}:
         raise BadUsage(
             f"{copies} storage nodes have the pages of this cluster, and that cannot be changed. "
             "Create another cluster with --page-copies, and copy the data with "
@@ -138,7 +123,7 @@ def prepare_config(
     certify(config)
     change = change_asked_for(options, config, before)
     if not before:
-        change = replace(change, locale=locale, build=chosen_build(options.engine_version))
+        change = replace(change, locale=locale, build=chosen_build(options.server.engine_version))
         init_progress.write(options.data_dir, _init_scripts(options, reporter))
     pending_change.write(options.data_dir, change)
     if change or config != before:
@@ -150,8 +135,22 @@ def prepare_config(
 
 
 def _with_fleet_options(config: ClusterConfig, options: UpOptions) -> ClusterConfig:
-    config = config.with_fleet(retain_log_mib=options.retain_log_mib or config.fleet.retain_log_mib)
-    asked = {name: getattr(options, name) for name in _AS_ASKED}
+    storage, backups = options.storage, options.backups
+    asked = {
+        "retain_log_mib": storage.retain_log_mib or None,
+        "history_bytes": storage.history_bytes,
+        "history_s": storage.history_s,
+        "backtrack_wal_bytes": storage.backtrack_wal_bytes,
+        "cache_bytes": storage.cache_bytes,
+        "replace_after_s": storage.replace_after_s,
+        "scrub_interval_s": storage.scrub_interval_s,
+        "archive_url": backups.archive,
+        "archive_timeout_s": backups.archive_timeout_s,
+        "backup_wal_bytes": backups.backup_wal_bytes,
+        "insecure": options.insecure,
+        "exposure": options.exposure,
+        "master_password": options.master_password,
+    }
     return config.with_fleet(**{name: value for name, value in asked.items() if value is not None})
 
 
@@ -180,10 +179,10 @@ def _check_can_change(
 
 
 def _check_region(config: ClusterConfig, options: UpOptions) -> None:
-    if options.region not in {None, config.fleet.region}:
+    if options.regions.region not in {None, config.fleet.region}:
         raise BadUsage(
             f"this fleet is the region {config.fleet.region}, and that cannot be changed; choose "
-            f"another --data-dir for {options.region}"
+            f"another --data-dir for {options.regions.region}"
         )
     if options.insecure and config.fleet.links:
         raise BadUsage(
@@ -195,15 +194,15 @@ def _with_storage(
     config: ClusterConfig, options: UpOptions, processes: LocalProcesses, reporter: Reporter
 ) -> ClusterConfig:
     where = cluster.where_option(config.fleet.directory)
-    changes = options.replace_after_s not in {None, config.fleet.replace_after_s}
+    changes = options.storage.replace_after_s not in {None, config.fleet.replace_after_s}
     if changes and processes.status(CONTROL).alive:
         reporter.notice(f"--replace-after takes effect with `boreal restart{where} {CONTROL}`")
-    if options.storage_nodes and options.storage_nodes < len(config.fleet.storage):
+    if options.storage.storage_nodes and options.storage.storage_nodes < len(config.fleet.storage):
         reporter.notice(
             f"the fleet keeps its {len(config.fleet.storage)} storage nodes; `boreal storage drain"
             f"{where} NODE` removes one"
         )
-    return allocation.with_storage_nodes(config, options.storage_nodes or 0)
+    return allocation.with_storage_nodes(config, options.storage.storage_nodes or 0)
 
 
 def change_asked_for(
@@ -217,16 +216,16 @@ def change_asked_for(
     # Only the control plane knows whether the cluster of a linked region may pause.
     if options.capacity and (options.capacity.min_acu or not fleet.links):
         change = replace(change, capacity=options.capacity)
-    if before and options.like_aurora is not None:
-        change = replace(change, like_aurora=options.like_aurora)
-    if not (before or like_aurora.of_new_fleet(os.environ, asked=options.like_aurora)):
-        opt_out = {} if options.secondary_of else like_aurora.as_settings(asked=False)
+    if before and options.server.like_aurora is not None:
+        change = replace(change, like_aurora=options.server.like_aurora)
+    if not (before or like_aurora.of_new_fleet(os.environ, asked=options.server.like_aurora)):
+        opt_out = {} if options.regions.secondary_of else like_aurora.as_settings(asked=False)
         change = replace(change, like_aurora=False, settings=opt_out)
     has_new_archive = before and fleet.archive_url != before.fleet.archive_url
-    if options.retention_days is not None or has_new_archive:
+    if options.backups.retention_days is not None or has_new_archive:
         change = replace(change, default_retention_days=fleet.retention_days)
-    if options.retention_days is not None:
-        change = replace(change, retention_days=options.retention_days)
+    if options.backups.retention_days is not None:
+        change = replace(change, retention_days=options.backups.retention_days)
     if not control_plane_runs(config):  # one that runs has its instances check them first
         settings = dict(options.settings)
         if before and not is_on(settings.get(LOGICAL_REPLICATION, "on")):
@@ -248,16 +247,16 @@ def _with_retention(
     """Return the configuration with its backup retention: as asked, else as before. A fleet's first
     archive URL turns backups on.
     """
-    days = options.retention_days
+    days = options.backups.retention_days
     if days is None:
-        is_first_url = options.archive_url and not (before and before.fleet.archive_url)
+        is_first_url = options.backups.archive and not (before and before.fleet.archive_url)
         days = config.fleet.retention_days or (DEFAULT_RETENTION_DAYS if is_first_url else 0)
     return config.with_fleet(retention_days=days)
 
 
 def _init_scripts(options: UpOptions, reporter: Reporter) -> init_progress.InitProgress:
     scripts = []
-    for path in sorted(options.init_dir.absolute().iterdir()) if options.init_dir else ():
+    for path in sorted(options.init.absolute().iterdir()) if options.init else ():
         if path.name.startswith(".") or path.is_dir():
             continue
         if path.name.endswith(init_progress.SUFFIXES):
@@ -265,16 +264,16 @@ def _init_scripts(options: UpOptions, reporter: Reporter) -> init_progress.InitP
             scripts.append(str(path))
         else:
             reporter.notice(f"{path} is not run: it is not a .sql, .sql.gz or .sh file")
-    if scripts and options.secondary_of:
+    if scripts and options.regions.secondary_of:
         raise BadUsage("a secondary gets its data from its primary; leave out --init")
     return init_progress.InitProgress(scripts)
 
 
 def _with_first_key(config: ClusterConfig, options: UpOptions) -> ClusterConfig:
-    if options.master_key:
-        master_key.check_is_key(options.master_key)
-        return config.with_fleet(master_key=str(options.master_key.absolute()))
-    if not options.encrypt:
+    if options.encryption.master_key:
+        master_key.check_is_key(options.encryption.master_key)
+        return config.with_fleet(master_key=str(options.encryption.master_key.absolute()))
+    if not options.encryption.encrypt:
         return config
     master_key.make_key_file(options.data_dir / MASTER_KEY)
     return config.with_fleet(master_key=MASTER_KEY)
@@ -284,9 +283,9 @@ def _with_same_key(config: ClusterConfig, options: UpOptions) -> ClusterConfig:
     """Apply --master-key to an existing fleet, where it can only say where the same key has
     moved.
     """
-    fleet, file = config.fleet, options.master_key
+    fleet, file = config.fleet, options.encryption.master_key
     needed = master_key.needed_fingerprint(fleet)
-    if not fleet.encrypted and (options.encrypt or (file and not needed)):
+    if not fleet.encrypted and (options.encryption.encrypt or (file and not needed)):
         raise BadUsage(
             "this cluster is not encrypted on its disks, and that cannot be changed. Create "
             "another one with `boreal create NAME --encrypt`, and copy the data with "
@@ -319,10 +318,10 @@ def _check_key(config: ClusterConfig, reporter: Reporter) -> bool:
 
 
 def _new(options: UpOptions) -> ClusterConfig:
-    other = cluster.load(options.secondary_of) if options.secondary_of else None
+    other = cluster.load(options.regions.secondary_of) if options.regions.secondary_of else None
     taken = allocation.ports_here(other) if other else set()
     port = options.postgres_port or (
-        allocation.port_for_region(taken) if options.region else cluster.POSTGRES_PORT
+        allocation.port_for_region(taken) if options.regions.region else cluster.POSTGRES_PORT
     )
     _check_distinct(port, options.reader_port)
     _check_endpoint_free(options.data_dir, port, "--port")
@@ -333,15 +332,15 @@ def _new(options: UpOptions) -> ClusterConfig:
         options.data_dir,
         postgres_port=port,
         reader_port=options.reader_port,
-        page_copies=options.page_copies or copies,
+        page_copies=options.storage.page_copies or copies,
         avoid=taken,
     )
-    config = config.with_fleet(region=options.region or DEFAULT_REGION)
+    config = config.with_fleet(region=options.regions.region or DEFAULT_REGION)
     if other is None:
         return config
     compute = () if options.readers == 0 else config.compute
     return replace(config, secondary=True, compute=compute).with_fleet(
-        secondary_of=options.global_cluster,
+        secondary_of=options.regions.global_cluster,
         links={other.fleet.region: str(other.fleet.directory)},
         region_port=ports.free_ports(1, avoid=taken | allocation.ports_here(config))[0],
     )

@@ -47,7 +47,7 @@ async def change_typed(
 def validate_settings(options: UpOptions) -> None:
     """Raise BadUsage for invalid settings, before anything is started."""
     before = former(options.data_dir)
-    engine = engine_of(options.engine, before)
+    engine = engine_of(options.server.engine, before)
     lookup(engine).settings.admit(options.settings)
     if engine == POSTGRES:
         engine_dir = options.data_dir / ENGINE

@@ -32,7 +32,8 @@ from boreal.operations import (
 from boreal.operations.aws_traffic import statements_through_aws
 from boreal.operations.regions import links
 from boreal.operations.reporter import Silent
-from boreal.operations.up_options import UpOptions
+from boreal.operations.server_options import ServerOptions
+from boreal.operations.up_options import RegionOptions, UpOptions
 from boreal.recovery.endpoint_metrics import scrape, symptoms_of
 from boreal.recovery.sampler import Sampler
 from boreal.system.credential_faults import DEFAULT_GAP_S, MAX_GAP_S
@@ -93,17 +94,21 @@ class Cluster:
             port, reader_port = free_ports(2)
             options = UpOptions(
                 data_dir=self.data_dir,
-                engine=self._engine,
-                engine_version=self._engine_version,
-                locale=self._locale,
-                like_aurora=self._like_aurora,
+                server=ServerOptions(
+                    engine=self._engine,
+                    engine_version=self._engine_version,
+                    locale=self._locale,
+                    like_aurora=self._like_aurora,
+                ),
                 postgres_port=port,
                 reader_port=reader_port,
                 readers=self._readers,
                 settings=self._settings,
                 capacity=self._capacity,
-                region=self._region,
-                secondary_of=self._secondary_of.data_dir if self._secondary_of else None,
+                regions=RegionOptions(
+                    region=self._region,
+                    secondary_of=self._secondary_of.data_dir if self._secondary_of else None,
+                ),
             )
             bring_up(options)
         except BaseException:
@@ -311,9 +316,9 @@ class Cluster:
 
 def bring_up(options: UpOptions) -> None:
     """Start a throwaway fleet."""
-    if not (options.locale or options.secondary_of):
+    if not (options.server.locale or options.regions.secondary_of):
         # Only for the warning about a missing locale, which nobody would see otherwise.
-        locales.of_new_cluster(None, options.engine or POSTGRES, warnings.warn)
+        locales.of_new_cluster(None, options.server.engine or POSTGRES, warnings.warn)
     lifecycle.bring_up(options)
 
 

@@ -25,6 +25,7 @@ from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs
 from boreal.local.data_dir import has_cluster
 from boreal.local.ports import free_ports
+from boreal.operations.server_options import ServerOptions
 from boreal.operations.up_options import UpOptions
 from boreal.system.files import write_atomic
 from boreal.testing import entries
@@ -194,7 +195,10 @@ class Run:
         fleet = self._workspace.fleet
         port, reader_port = (None, None) if has_cluster(fleet) else free_ports(2)
         options = UpOptions(
-            data_dir=fleet, postgres_port=port, reader_port=reader_port, **asdict(self._required)
+            data_dir=fleet,
+            postgres_port=port,
+            reader_port=reader_port,
+            server=ServerOptions(**asdict(self._required)),
         )
         bring_up(options)
         return fleet

@@ -31,6 +31,7 @@ from boreal.operations.printable import printable
 from boreal.operations.reporter import Reporter, Silent
 from boreal.operations.restore_windows import time_text
 from boreal.operations.retention import default_retention
+from boreal.operations.server_options import ServerOptions
 from boreal.operations.up_options import UpOptions
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
 from boreal.rpc.generated.replicator_pb2 import ArchiveAccess, Backup, BackupListing
@@ -236,7 +237,12 @@ def _start_fleet(
     if options.port or not ports.is_free(port):
         port, reader_port = ports.free_ports(2, avoid=asked)
     engine = backup.spec.engine or POSTGRES  # the other engine need not be downloaded
-    up = UpOptions(data_dir=data_dir, engine=engine, postgres_port=port, reader_port=reader_port)
+    up = UpOptions(
+        data_dir=data_dir,
+        server=ServerOptions(engine=engine),
+        postgres_port=port,
+        reader_port=reader_port,
+    )
     return bring_up(replace(up, reserved_ports=asked), reporter)
 
 

@@ -11,9 +11,8 @@ import click
 from boreal.engines import MYSQL, POSTGRES, majors
 from boreal.engines.versions import chosen_aurora_version, chosen_build, chosen_major
 from boreal.errors import BadUsage
-from boreal.model.capacity import CapacityRange
 from boreal.model.import_record import Stage
-from boreal.model.like_aurora import as_settings
+from boreal.operations.new_cluster import NewCluster
 from boreal_cli.common import agrees
 from boreal_cli.imports import view
 from boreal_cli.summary import Terminal
@@ -34,19 +33,7 @@ class Command:
     as_json: bool
 
     def begin(
-        self,
-        *,
-        method: Method,
-        check_only: bool,
-        port: int | None,
-        pause_after_s: int | None,
-        encrypt: bool,
-        retention_days: int | None,
-        capacity: CapacityRange | None = None,
-        engine: str = "",
-        engine_version: str | None = None,
-        like_aurora: bool | None = None,
-        allow_untested: bool = False,
+        self, new: NewCluster, method: Method, *, allow_untested: bool, check_only: bool
     ) -> None:
         """Check the source database and, unless `check_only`, import it.
 
@@ -60,8 +47,11 @@ class Command:
         self.destination.check_available()
         if not check_only:
             self.destination.check_password()
+        engine_version = new.server.engine_version
         # A dump's engine is not known yet, but only MySQL has such a version.
-        engine = engine or (MYSQL if chosen_aurora_version(MYSQL, engine_version) else "")
+        engine = new.server.engine or (
+            MYSQL if chosen_aurora_version(MYSQL, engine_version) else ""
+        )
         is_mysql = engine == MYSQL or self.given.lower().startswith(f"{MYSQL}://")
         major = chosen_major(MYSQL if is_mysql else POSTGRES, engine_version)
         if build := chosen_build(engine_version):
@@ -105,15 +95,10 @@ class Command:
             self.destination,
             source,
             self.given,
+            new,
             method=checked.method,
-            port=port,
-            pause_after_s=pause_after_s,
-            capacity=capacity,
             major=major if source.engine == POSTGRES else 0,
             aurora_version=aurora_version,
-            settings=as_settings(asked=like_aurora),
-            encrypt=encrypt,
-            retention_days=retention_days,
             reporter=Terminal(err=self.as_json),
         )
         if isinstance(source, LiveSource):

@@ -133,14 +133,14 @@ def create(data_dir: Path, name: str, new: NewCluster) -> None:
     from boreal_cli.summary import Terminal
 
     spec, place = new_spec(name, "", None), place_of(data_dir)
-    engine, version = new.engine or POSTGRES, new.engine_version
+    engine, version = new.server.engine or POSTGRES, new.server.engine_version
     spec.encrypted, spec.engine = new.encrypt, engine
-    spec.major, spec.locale = chosen_major(engine, version), new.locale or ""
+    spec.major, spec.locale = chosen_major(engine, version), new.server.locale or ""
     ask_for_build(spec, version)
     ask_for_aurora_version(spec, chosen_aurora_version(engine, version))
     spec.backup_retention_days = default_retention(place, new.retention_days)
     set_range(spec, new.capacity)
-    chosen = {**as_settings(asked=new.like_aurora), **new.settings}
+    chosen = {**as_settings(asked=new.server.like_aurora), **new.settings}
     click.echo(run(place, spec, new.port, new.pause_after_s, Terminal(), chosen))
 
 

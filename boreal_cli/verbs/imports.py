@@ -3,27 +3,24 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
 from boreal.client.durations import Duration
-from boreal.command_line.backup_options import retention_option
-from boreal.command_line.capacity_options import capacity_option
 from boreal.command_line.given_options import not_empty, on_command_line
 from boreal.command_line.new_cluster_options import (
-    encrypt_option,
-    like_aurora_option,
-    pause_option,
-    pause_with,
-    port_option,
-    version_option,
+    imported_cluster_options,
+    server_options,
 )
 from boreal.errors import BadUsage
-from boreal.model.capacity import CapacityRange
 from boreal.names import ENGINE_TITLES, ENVIRONMENT_PREFIX, check_name
 from boreal.system import user_text
 from boreal_cli.common import data_dir_option, place_of
 from boreal_cli.version_options import untested_option
+
+if TYPE_CHECKING:
+    from boreal.operations.new_cluster import NewCluster
 
 _ONLY_AT_BEGIN = (
     "check",
@@ -36,6 +33,12 @@ _ONLY_AT_BEGIN = (
     "pause_after",
     "encrypt",
     "retention",
+)
+_engine_option = click.option(
+    "--engine",
+    type=click.Choice(list(ENGINE_TITLES)),
+    help="Name the engine of an SQL script that has no dump header.  [default: detected from "
+    "the script's syntax, otherwise postgres]",
 )
 
 
@@ -60,14 +63,7 @@ _ONLY_AT_BEGIN = (
     "with a base backup and WAL. `logical` copies one database with SQL and logical "
     "replication. `auto` chooses according to the check of the source.",
 )
-@click.option(
-    "--engine",
-    type=click.Choice(list(ENGINE_TITLES)),
-    help="Name the engine of an SQL script that has no dump header.  [default: detected from "
-    "the script's syntax, otherwise postgres]",
-)
-@version_option
-@like_aurora_option
+@server_options(_engine_option, has_locale=False)
 @untested_option
 @click.option(
     "--check",
@@ -98,11 +94,7 @@ _ONLY_AT_BEGIN = (
     help="With --finish, wait this long for writes to the source to stop and for the last of "
     "them to be replicated. A number without a unit means seconds.",
 )
-@port_option
-@capacity_option()
-@pause_option
-@encrypt_option
-@retention_option
+@imported_cluster_options
 @click.option(
     "--master-password-file",
     type=click.Path(path_type=Path, dir_okay=False, exists=True),
@@ -118,20 +110,13 @@ def import_(
     name: str,
     source: str,
     method: str,
-    engine: str | None,
-    engine_version: str | None,
-    like_aurora: bool | None,
     allow_untested: bool,
     check: bool,
     verify: bool,
     finish: bool,
     abort: bool,
     wait: int,
-    port: int | None,
-    capacity: CapacityRange | None,
-    pause_after: int,
-    encrypt: bool,
-    retention: int | None,
+    new: NewCluster,
     master_password_file: Path | None,
     yes: bool,
     as_json: bool,
@@ -174,19 +159,7 @@ def import_(
     command = Command(destination=destination, given=source, yes=yes, as_json=as_json)
     context.with_resource(reporting_to(Terminal(err=as_json)))
     if begins:
-        command.begin(
-            method=Method(method),
-            engine=engine or "",
-            engine_version=engine_version,
-            like_aurora=like_aurora,
-            allow_untested=allow_untested,
-            check_only=check,
-            port=port,
-            capacity=capacity,
-            pause_after_s=pause_with(capacity, pause_after),
-            encrypt=encrypt,
-            retention_days=retention,
-        )
+        command.begin(new, Method(method), allow_untested=allow_untested, check_only=check)
     elif verify:
         command.verify(wait)
     elif finish:

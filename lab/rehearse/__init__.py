@@ -1,7 +1,7 @@
 """`boreal rehearse`: runs a user's application through Aurora's failovers.
 
-`__main__` has the options. `run` takes the `scenarios`, which are the built-in experiments
-`rehearse-*`, to one `cluster`, and `results` reports them.
+`__main__` and `options` have the command line. `run` takes the `scenarios`, which are the built-in
+experiments `rehearse-*`, to one `cluster`, and `results` reports them.
 
 `boreal exec` and `boreal.testing` need these parts too, which are therefore outside the lab:
 

@@ -6,7 +6,7 @@ import json
 import shlex
 import shutil
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
@@ -14,64 +14,29 @@ from pathlib import Path
 import click
 from rich.console import Console
 
-from boreal.client.durations import parse_seconds
 from boreal.command_line.given_options import not_empty
 from boreal.command_line.groups import Verbs
 from boreal.command_line.new_cluster_options import new_cluster_options
 from boreal.errors import BadUsage, BorealError
-from boreal.operations import stored_writes
 from boreal.operations.interrupt import interrupt_on_termination
 from boreal.operations.new_cluster import NewCluster
 from lab.rehearse.cluster import ClusterChoice, where
+from lab.rehearse.options import (
+    CheckOptions,
+    ReportOptions,
+    check_options,
+    duration_option,
+    report_options,
+)
 from lab.rehearse.results import Outcome, as_junit, conclusion, outcome_of
 from lab.rehearse.run import run_scenarios, void_outcome
 from lab.rehearse.scenarios import SCENARIOS
-from lab.running import artifacts
 from lab.running.display import Display
 from lab.spec import application_spec
 from lab.spec.application_spec import ApplicationSpec
-from lab.spec.experiment import COMMAND, MAX_CLIENTS, WorkloadSpec
+from lab.spec.experiment import MAX_CLIENTS
 from lab.spec.faults_spec import MAX_DURATION_S
-from lab.workloads.command import MAX_TIMEOUT_S, STORED_IDS_OPTION
-
-_Verb = Callable[..., None]
-
-
-def _duration(
-    name: str, default_s: float, least_s: float, most_s: float, text: str
-) -> Callable[[_Verb], _Verb]:
-    """Make a click option for a duration. Its parameter is in seconds, and has the suffix `_s`."""
-
-    def parse(_context: click.Context, _option: click.Parameter, given: str) -> float:
-        try:
-            seconds = parse_seconds(given)
-        except ValueError as error:
-            raise click.BadParameter(f"{error}; write 500ms, 10s or 2min") from error
-        if not least_s <= seconds <= most_s:
-            raise click.BadParameter(f"{least_s:g}s to {most_s:g}s is allowed")
-        return seconds
-
-    return click.option(
-        f"--{name}",
-        f"{name.replace('-', '_')}_s",
-        default=f"{default_s:g}s",
-        show_default=True,
-        metavar="DURATION",
-        callback=parse,
-        help=text,
-    )
-
-
-def _without_earlier_results(
-    _context: click.Context, _option: click.Parameter, file: Path | None
-) -> Path | None:
-    """Remove an earlier run's file before anything can fail, or CI would publish it again."""
-    if file and file.is_file():
-        if file.is_symlink():  # such as /dev/stdout, which must stay
-            file.write_bytes(b"")
-        else:
-            file.unlink()
-    return file
+from lab.workloads.command import MAX_TIMEOUT_S
 
 
 @click.group(cls=Verbs)
@@ -85,47 +50,7 @@ def main() -> None:
     + "\n".join(f"  {each.name:<14} {each.what}" for each in SCENARIOS.values()),
 )
 @click.argument("command", nargs=-1, required=True, metavar="-- COMMAND...")
-@click.option(
-    "--check",
-    "checks",
-    required=True,
-    multiple=True,
-    metavar="SHELL-COMMAND",
-    help="Use this shell command as a check. It must make the application write to the database "
-    "once, and exit with 0 if that worked. It gets a new number in $BOREAL_CHECK_ID, and the "
-    "database's address in $BOREAL_DATABASE_URL. You can repeat this option, also for a check that "
-    "only reads.",
-)
-@click.option(
-    "--stored-ids",
-    "stored_query",
-    metavar="QUERY",
-    callback=not_empty,
-    help="Count the writes with this SQL query, which returns each $BOREAL_CHECK_ID that the "
-    "application has stored. A scenario fails if an acknowledged write is missing, or if any is "
-    "stored twice.",
-)
-@click.option(
-    "--database",
-    metavar="NAME",
-    callback=not_empty,
-    help="Run the query of --stored-ids in this database.  [default: that of $DATABASE_URL]",
-)
-@click.option(
-    "--verify",
-    metavar="SHELL-COMMAND",
-    callback=not_empty,
-    help="Run this shell command after each scenario, to test your own invariants. It gets "
-    "$BOREAL_DATABASE_URL. The scenario fails unless it exits with 0 within --stored-timeout.",
-)
-@_duration(
-    "stored-timeout",
-    stored_writes.DEFAULT_TIMEOUT_S,
-    0.1,
-    MAX_TIMEOUT_S,
-    "After each scenario, wait this long at most for the application's queues to store the ids, "
-    "and again for --verify to succeed.",
-)
+@check_options
 @click.option(
     "--setup",
     "setups",
@@ -150,7 +75,7 @@ def main() -> None:
     metavar="NAME",
     help="Run only this scenario. You can repeat this option.  [default: all scenarios]",
 )
-@_duration(
+@duration_option(
     "within", 30, 1, MAX_DURATION_S, "Allow this long for recovery, from the start of the fault."
 )
 @click.option(
@@ -173,7 +98,7 @@ def main() -> None:
     is_flag=True,
     help="Connect the application directly, although the cluster has an RDS Proxy.",
 )
-@_duration(
+@duration_option(
     "stale-dns",
     application_spec.DEFAULT_STALE_DNS_S,
     0,
@@ -201,45 +126,21 @@ def main() -> None:
     show_default=True,
     help="Run each check this many times per second, in total over all clients.",
 )
-@_duration(
+@duration_option(
     "check-timeout", 5, 0.1, MAX_TIMEOUT_S, "Count a check as failed if it takes longer than this."
 )
-@_duration(
+@duration_option(
     "start-timeout",
     application_spec.DEFAULT_START_TIMEOUT_S,
     1,
     application_spec.MAX_START_TIMEOUT_S,
     "Allow this long from the start of the application until the first successful check.",
 )
-@click.option(
-    "--report-dir",
-    type=click.Path(path_type=Path, file_okay=False),
-    default=artifacts.DIRECTORY,
-    show_default=True,
-    help="Write each scenario's HTML report and the application's output to this directory.",
-)
-@click.option("--json", "as_json", is_flag=True, help="Print the results as JSON.")
-@click.option(
-    "--junit",
-    type=click.Path(path_type=Path, dir_okay=False),
-    is_eager=True,
-    callback=_without_earlier_results,
-    help="Also write the results to this file, as JUnit XML.",
-)
-@click.option(
-    "--fail-on-warning/--no-fail-on-warning",
-    default=True,
-    show_default=True,
-    help="Choose whether a scenario with a warning has failed.",
-)
+@report_options
 def rehearse(
     *,
     command: tuple[str, ...],
-    checks: tuple[str, ...],
-    stored_query: str | None,
-    database: str | None,
-    verify: str | None,
-    stored_timeout_s: float,
+    checks: CheckOptions,
     setups: tuple[str, ...],
     during: str | None,
     scenarios: tuple[str, ...],
@@ -250,14 +151,8 @@ def rehearse(
     no_proxy: bool,
     stale_dns_s: float,
     addresses: bool,
-    clients: int,
-    rate: int,
-    check_timeout_s: float,
     start_timeout_s: float,
-    report_dir: Path,
-    as_json: bool,
-    junit: Path | None,
-    fail_on_warning: bool,  # noqa: ARG001 - `_run` takes it from the context
+    reports: ReportOptions,
 ) -> None:
     """Test whether your application recovers from Aurora's failovers.
 
@@ -274,43 +169,26 @@ def rehearse(
       boreal rehearse --check 'curl -fsS -d item=tea localhost:8000/orders' -- ./my-server
       boreal rehearse --check ./place-order --stored-ids 'select id from orders' -- ./my-server
     """
-    if database and not stored_query:
+    if checks.database and not checks.stored_query:
         raise BadUsage("--database is for the query of --stored-ids; give that too")
-    _check_commands(command, checks, setups)
+    _check_commands(command, checks.commands, setups)
     application = ApplicationSpec(
         run=shlex.join(command),
         stale_dns_s=stale_dns_s,
         addresses=addresses,
         start_timeout_s=start_timeout_s,
     )
-    check_options = {
-        "timeout": f"{check_timeout_s:.3f}s",
-        STORED_IDS_OPTION: stored_query or "",
-        "stored-timeout": f"{stored_timeout_s:.3f}s",
-        "database": database or "",
-        "verify": verify or "",
-    }
-    loads = [
-        WorkloadSpec(
-            name=f"check_{number}" if len(checks) > 1 else "check",
-            kind=COMMAND,
-            clients=clients,
-            rate=rate,
-            options={"run": check, **check_options},
-            place="--check",
-        )
-        for number, check in enumerate(checks, 1)
-    ]
+    loads = checks.workloads()
     experiments = {
         name: replace(
             SCENARIOS[name].experiment(application, loads, within_s, during or ""),
-            engine=new.engine,
-            like_aurora=new.like_aurora,
+            engine=new.server.engine,
+            like_aurora=new.server.like_aurora,
         )
         for name in scenarios or SCENARIOS
     }
     options, created = where(data_dir, cluster_name, has_setup=bool(setups))
-    for directory in (report_dir, *([junit.parent] if junit else ())):
+    for directory in (reports.report_dir, *([reports.junit.parent] if reports.junit else ())):
         directory.mkdir(parents=True, exist_ok=True)
     judge = partial(outcome_of, is_named=bool(scenarios))
     choice = ClusterChoice(
@@ -322,15 +200,15 @@ def rehearse(
     )
     outcomes: list[Outcome] = []
     try:
-        outcomes.extend(run_scenarios(experiments, choice, report_dir, judge))
+        outcomes.extend(run_scenarios(experiments, choice, reports, judge))
     except BorealError as error:
         outcomes += (void_outcome(name, error) for name in list(experiments)[len(outcomes) :])
-        _publish(outcomes, junit, as_json=as_json)
+        _publish(outcomes, reports)
         raise
-    _publish(outcomes, junit, as_json=as_json)
-    if not as_json:
+    _publish(outcomes, reports)
+    if not reports.as_json:
         _print(outcomes, Display(Console()))
-        if not stored_query:
+        if not checks.stored_query:
             click.echo("Writes that were lost or doubled during a fault show with --stored-ids.")
     if not all(each.is_acceptable for each in outcomes):
         raise SystemExit(1)
@@ -348,12 +226,12 @@ def _check_commands(command: Sequence[str], checks: Sequence[str], setups: Seque
         )
 
 
-def _publish(outcomes: Sequence[Outcome], junit: Path | None, *, as_json: bool) -> None:
+def _publish(outcomes: Sequence[Outcome], reports: ReportOptions) -> None:
     """Write the outcomes as JSON and as JUnit XML, if requested, even if no scenario could run."""
-    if as_json:
+    if reports.as_json:
         click.echo(json.dumps([asdict(each) for each in outcomes], indent=2))
-    if junit:
-        junit.write_bytes(as_junit(outcomes))
+    if reports.junit:
+        reports.junit.write_bytes(as_junit(outcomes))
 
 
 def _print(outcomes: Sequence[Outcome], display: Display) -> None:

@@ -20,6 +20,7 @@ from lab.checkers.routine_events import FIRST_REQUEST_IS_SERVED, LAG_IS_TOLERATE
 from lab.deployments.deployment import Deployment
 from lab.faults.changes import COMMAND_SUCCEEDS
 from lab.rehearse.cluster import ClusterChoice
+from lab.rehearse.options import ReportOptions
 from lab.rehearse.proxy_pinning import pinning
 from lab.rehearse.results import Outcome, with_failed_warnings
 from lab.rehearse.scenarios import NotApplicable, Selection, check_readers
@@ -43,7 +44,7 @@ _ON_APPLICATION = (
 def run_scenarios(
     experiments: dict[str, Experiment],
     choice: ClusterChoice,
-    report_dir: Path,
+    reports: ReportOptions,
     judge: Callable[[str, Result, Path], Outcome],
 ) -> Iterator[Outcome]:
     """Run the scenarios on one cluster, and yield their outcomes.
@@ -53,7 +54,7 @@ def run_scenarios(
     progress, context = Display(Console(stderr=True)), click.get_current_context()
     cluster_fixture.undo_leftovers()
     largest = max(experiments.values(), key=lambda each: each.readers)
-    with choice.prepared(largest, report_dir, progress) as deployment:
+    with choice.prepared(largest, reports.report_dir, progress) as deployment:
         proxy = choice.proxy(deployment, progress)
         selection = Selection(
             list(experiments), deployment, has_command=bool(context.params["during"])
@@ -82,9 +83,9 @@ def run_scenarios(
                 outcome = void_outcome(name, error)
             else:
                 has_run = True
-                if context.params["fail_on_warning"]:
+                if reports.fail_on_warning:
                     result = with_failed_warnings(result)
-                outcome = judge(name, result, _save(result, report_dir, deployment))
+                outcome = judge(name, result, _save(result, reports.report_dir, deployment))
                 if proxy:
                     pinned = pinning(proxy, before, api_metrics(deployment.state_dir))
                     outcome = replace(outcome, pinning=pinned)

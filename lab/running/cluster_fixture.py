@@ -23,7 +23,8 @@ from boreal.names import INSTANCE_NAMES
 from boreal.operations import lifecycle, like_aurora
 from boreal.operations.lifecycle import bring_up, take_down
 from boreal.operations.new_cluster import NewCluster
-from boreal.operations.up_options import UpOptions
+from boreal.operations.server_options import ServerOptions
+from boreal.operations.up_options import BackupOptions, StorageOptions, UpOptions
 from boreal.system import watchdog
 from lab.deployments import container_needs, regions_setup
 from lab.deployments.containers import ContainerDeployment
@@ -82,20 +83,23 @@ def temporary_with(new: NewCluster, readers: int, display: Display) -> Iterator[
 
 def _up_options(experiment: Experiment, data_dir: Path) -> UpOptions:
     (port,) = free_ports(1)
-    backs_up = experiment.expects(BACKUP_RESTORES)
+    backups = BackupOptions()
+    if experiment.expects(BACKUP_RESTORES):
+        backups = BackupOptions(
+            archive=archive_of(data_dir), archive_timeout_s=_ARCHIVE_TIMEOUT_S, retention_days=1
+        )
     return UpOptions(
         data_dir=data_dir,
         postgres_port=port,
         readers=experiment.readers,
-        engine=experiment.engine,
-        like_aurora=experiment.like_aurora,
+        server=ServerOptions(engine=experiment.engine, like_aurora=experiment.like_aurora),
         capacity=experiment.capacity,
-        cache_bytes=experiment.cache_bytes,
-        history_bytes=experiment.history_bytes,
-        retain_log_mib=experiment.history_bytes and experiment.history_bytes // 2**20,
-        archive_url=archive_of(data_dir) if backs_up else None,
-        archive_timeout_s=_ARCHIVE_TIMEOUT_S if backs_up else None,
-        retention_days=1 if backs_up else None,
+        storage=StorageOptions(
+            cache_bytes=experiment.cache_bytes,
+            history_bytes=experiment.history_bytes,
+            retain_log_mib=experiment.history_bytes and experiment.history_bytes // 2**20,
+        ),
+        backups=backups,
         settings=lookup(experiment.engine or POSTGRES).settings.parse(_settings(experiment)),
     )
 

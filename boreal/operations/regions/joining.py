@@ -25,33 +25,37 @@ def prepare(options: UpOptions, reporter: Reporter) -> UpOptions:
 
     Raises BadUsage for whatever would keep it from joining: nothing has been started yet.
     """
-    if options.secondary_of is None:
+    if options.regions.secondary_of is None:
         return options
     if before := former(options.data_dir):
         _check_repeated(before, options)
         return options
-    other = cluster.load(options.secondary_of)
+    other = cluster.load(options.regions.secondary_of)
     if not other.is_first:
         raise BadUsage(
             "--secondary-of takes a fleet's directory, for its first cluster; `boreal global add` "
             "adds a secondary to any global cluster"
         )
     links.check_running(other)
-    region = options.region or DEFAULT_REGION
+    region = options.regions.region or DEFAULT_REGION
     _check_options(options, other, region)
     record = asyncio.run(_global_cluster(other, region, reporter))
     # Its replicator gets its ports now, or it might later take those chosen for the new fleet.
     asyncio.run(links.invite(other))
-    if (options.encrypt or options.master_key) and not record.encrypted:
+    if (options.encryption.encrypt or options.encryption.master_key) and not record.encrypted:
         reporter.notice("the primary is not encrypted; this region's copy will be")
     return replace(
         options,
-        region=region,
-        global_cluster=record.name,
-        engine=other.engine,
-        encrypt=options.encrypt or record.encrypted,
-        postgres=options.postgres or other.fleet.postgres,
-        mysql=options.mysql or other.fleet.mysql,
+        regions=replace(options.regions, region=region, global_cluster=record.name),
+        server=replace(options.server, engine=other.engine),
+        encryption=replace(
+            options.encryption, encrypt=options.encryption.encrypt or record.encrypted
+        ),
+        builds=replace(
+            options.builds,
+            postgres=options.builds.postgres or other.fleet.postgres,
+            mysql=options.builds.mysql or other.fleet.mysql,
+        ),
     )
 
 
@@ -59,7 +63,7 @@ def _check_repeated(before: ClusterConfig, options: UpOptions) -> None:
     """Raise BadUsage unless an existing fleet was made by the same `--secondary-of`, which may
     start it again.
     """
-    named = str(options.secondary_of and options.secondary_of.resolve())
+    named = str(options.regions.secondary_of and options.regions.secondary_of.resolve())
     if not before.fleet.secondary_of or named not in before.fleet.links.values():
         where = where_option(before.fleet.directory)
         raise BadUsage(
@@ -75,7 +79,7 @@ def _check_options(options: UpOptions, other: ClusterConfig, region: str) -> Non
             f"the fleet in {other.fleet.directory} is the region {region}; give the new one "
             "another name with --region"
         )
-    if options.engine not in {None, other.engine}:
+    if options.server.engine not in {None, other.engine}:
         raise BadUsage(
             f"a secondary has its primary's engine, {ENGINE_TITLES[other.engine]}; leave out "
             "--engine"

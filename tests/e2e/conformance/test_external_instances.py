@@ -16,6 +16,7 @@ from boreal.names import CONTROL
 from boreal.operations.prepare import prepare_config
 from boreal.operations.reporter import Silent
 from boreal.operations.required_parameters import provide
+from boreal.operations.server_options import ServerOptions
 from boreal.operations.up_options import UpOptions
 from tests.e2e.local import LocalCluster, fleet_directory
 from tests.e2e.mysql.cluster import MysqlCluster
@@ -43,7 +44,10 @@ def test_their_agents_restart_the_servers(engine, kind, has_parameter):
     with fleet_directory() as directory:
         cluster, processes = kind(directory), LocalProcesses(directory)
         options = UpOptions(
-            data_dir=directory, engine=engine, readers=2, postgres_port=cluster.port
+            data_dir=directory,
+            server=ServerOptions(engine=engine),
+            readers=2,
+            postgres_port=cluster.port,
         )
         config = prepare_config(options, processes, Silent())
         for name in (CONTROL, *config.fleet.storage_names, *config.instance_names):

@@ -34,7 +34,7 @@ from boreal.operations.lifecycle import bring_up, take_down
 from boreal.operations.prepare import prepare_config
 from boreal.operations.reporter import Silent
 from boreal.operations.starting import Start
-from boreal.operations.up_options import UpOptions
+from boreal.operations.up_options import BuildOptions, UpOptions
 from boreal_cli.main import main
 from tests.support.cli.kit import boreal
 from tests.support.command import run_boreal
@@ -404,12 +404,16 @@ def test_postgresql_is_exchanged_only_when_no_instance_runs(
 ) -> None:
     assert settled().fleet.postgres == BUNDLED  # as before there was a choice
     named = str(bundled().home)
-    assert settled(postgres=named).fleet.postgres == settled().fleet.postgres == named
+    assert (
+        settled(builds=BuildOptions(postgres=named)).fleet.postgres
+        == settled().fleet.postgres
+        == named
+    )
     assert f"--postgres={named}" in command_line(cluster.load(config.data_dir), "db-1")
     LocalProcesses(config.data_dir).start("db-1", SLEEPER)
-    assert settled(postgres=named).fleet.postgres == named
+    assert settled(builds=BuildOptions(postgres=named)).fleet.postgres == named
     with pytest.raises(BadUsage, match="boreal down"):
-        settled(postgres=BUNDLED)
+        settled(builds=BuildOptions(postgres=BUNDLED))
 
 
 def test_postgresql_is_not_exchanged_for_a_build_that_lacks_an_extension(
@@ -420,12 +424,12 @@ def test_postgresql_is_not_exchanged_for_a_build_that_lacks_an_extension(
     shutil.copytree(bundled().home / "share", richer / "share")
     control = next((richer / "share").rglob("plpgsql.control"))
     shutil.copy(control, control.with_stem("plperl"))
-    assert settled(postgres=str(richer)).fleet.postgres == str(richer)
+    assert settled(builds=BuildOptions(postgres=str(richer))).fleet.postgres == str(richer)
     with pytest.raises(BadUsage, match=r"the cluster main runs: .* has: plperl"):
-        settled(postgres=BUNDLED)
+        settled(builds=BuildOptions(postgres=BUNDLED))
     assert cluster.load(config.data_dir).fleet.postgres == str(richer)
     shutil.rmtree(richer)
-    assert settled(postgres=BUNDLED).fleet.postgres == BUNDLED
+    assert settled(builds=BuildOptions(postgres=BUNDLED)).fleet.postgres == BUNDLED
 
 
 def test_a_cluster_without_certificates_is_told_of(config: cluster.ClusterConfig) -> None:

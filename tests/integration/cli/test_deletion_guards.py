@@ -22,7 +22,7 @@ from boreal.local.processes import LocalProcesses
 from boreal.operations.lifecycle import delete
 from boreal.operations.prepare import prepare_config
 from boreal.operations.reporter import Silent
-from boreal.operations.up_options import UpOptions
+from boreal.operations.up_options import BackupOptions, UpOptions
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.region_messages_pb2 import RegionRecord
 from boreal.rpc.generated.regions_pb2 import GlobalCluster
@@ -125,7 +125,7 @@ def test_the_key_of_an_archive_outlives_this_fleet_and_the_next(config, director
 
 def test_the_key_of_an_archive_that_the_fleet_has_left_outlives_it(config, directory):
     key = with_key(config, "s3://backups/former")
-    options = UpOptions(data_dir=directory, archive_url="")
+    options = UpOptions(data_dir=directory, backups=BackupOptions(archive=""))
     prepare_config(options, LocalProcesses(directory), Silent())
     assert not cluster.load(directory).fleet.archive_url
     delete(directory)

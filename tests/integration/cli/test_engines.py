@@ -12,7 +12,7 @@ from boreal.local import allocation, cluster
 from boreal.local.processes import LocalProcesses
 from boreal.operations.prepare import prepare_config
 from boreal.operations.reporter import Silent
-from boreal.operations.up_options import UpOptions
+from boreal.operations.up_options import BuildOptions, UpOptions
 from tests.support.cli.kit import boreal
 from tests.support.mysql_server import mysql_binaries
 
@@ -59,6 +59,6 @@ def test_a_mysql_cluster_needs_no_download_of_postgres(config, tmp_path, use_cac
     home = str(mysql_binaries().home)
     use_cache(tmp_path)
     replace(config, engine="mysql").save()
-    options = UpOptions(data_dir=config.data_dir, mysql=home)
+    options = UpOptions(data_dir=config.data_dir, builds=BuildOptions(mysql=home))
     assert prepare_config(options, LocalProcesses(config.data_dir), Silent()).fleet.mysql == home
     assert not list(tmp_path.iterdir())

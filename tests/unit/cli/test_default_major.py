@@ -8,22 +8,26 @@ import pytest
 from boreal.engines import majors
 from boreal.local.command_lines import command_line
 from boreal.operations.engine_choice import first_postgres, major_of
-from boreal.operations.up_options import UpOptions
+from boreal.operations.server_options import ServerOptions
+from boreal.operations.up_options import BuildOptions, RegionOptions, UpOptions
 
 
 @pytest.mark.parametrize(
-    ("options", "expected"),
+    ("postgres", "server", "expected"),
     [
-        ({}, 17),
-        ({"postgres": "bundled"}, 17),
-        ({"engine_version": "16"}, 0),
-        ({"postgres": "16.13"}, 0),
-        ({"postgres": "16.13", "engine_version": "18"}, 18),
-        ({"engine": "mysql"}, 0),
+        (None, {}, 17),
+        ("bundled", {}, 17),
+        (None, {"engine_version": "16"}, 0),
+        ("16.13", {}, 0),
+        ("16.13", {"engine_version": "18"}, 18),
+        (None, {"engine": "mysql"}, 0),
     ],
 )
-def test_the_stored_major_of_a_new_fleet(tmp_path, options, expected):
-    assert major_of(UpOptions(data_dir=tmp_path, **options), None) == expected
+def test_the_stored_major_of_a_new_fleet(tmp_path, postgres, server, expected):
+    options = UpOptions(
+        data_dir=tmp_path, server=ServerOptions(**server), builds=BuildOptions(postgres=postgres)
+    )
+    assert major_of(options, None) == expected
 
 
 def test_a_stored_fleet_of_16_keeps_its_installation(config):
@@ -34,4 +38,5 @@ def test_a_stored_fleet_of_16_keeps_its_installation(config):
 
 
 def test_a_secondary_of_16_runs_16(config, tmp_path):
-    assert major_of(UpOptions(data_dir=tmp_path / "new", secondary_of=config.data_dir), None) == 0
+    regions = RegionOptions(secondary_of=config.data_dir)
+    assert major_of(UpOptions(data_dir=tmp_path / "new", regions=regions), None) == 0

@@ -10,6 +10,7 @@ import pytest
 from boreal.local import cluster
 from boreal.model import like_aurora
 from boreal.operations.prepare import change_asked_for
+from boreal.operations.server_options import ServerOptions
 from boreal.operations.up_options import UpOptions
 
 
@@ -27,7 +28,8 @@ def test_a_new_fleet_is_like_aurora_unless_it_opts_out(
     config, monkeypatch, variable, asked, expected
 ):
     monkeypatch.setenv(like_aurora.VARIABLE, variable)
-    change = change_asked_for(UpOptions(data_dir=config.data_dir, like_aurora=asked), config, None)
+    options = UpOptions(data_dir=config.data_dir, server=ServerOptions(like_aurora=asked))
+    change = change_asked_for(options, config, None)
     assert like_aurora.is_on(change.settings) is expected
     assert (change.like_aurora is not False) is expected
 

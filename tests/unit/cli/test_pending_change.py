@@ -12,7 +12,7 @@ from boreal.local import allocation, cluster, pending_change
 from boreal.local.pending_change import PendingChange
 from boreal.model.capacity import CapacityRange
 from boreal.operations.prepare import change_asked_for
-from boreal.operations.up_options import UpOptions
+from boreal.operations.up_options import BackupOptions, UpOptions
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 
 RANGE = CapacityRange.parse("0.5:4")
@@ -24,13 +24,13 @@ def fleet(tmp_path):
     return tmp_path
 
 
-def up(fleet, **options):
+def up(fleet, retention_days=None, **options):
     before = cluster.load(fleet)
-    config = before.with_fleet(
-        retention_days=options.get("retention_days", before.fleet.retention_days)
-    )
+    config = before.with_fleet(retention_days=retention_days or before.fleet.retention_days)
+    backups = BackupOptions(retention_days=retention_days)
     pending_change.write(
-        fleet, change_asked_for(UpOptions(data_dir=fleet, **options), config, before)
+        fleet,
+        change_asked_for(UpOptions(data_dir=fleet, backups=backups, **options), config, before),
     )
     config.save()
     return pending_change.read(fleet)

@@ -10,6 +10,7 @@ from boreal.local import allocation
 from boreal.local.data_dir import delete_files
 from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.operations.lifecycle import bring_up
+from boreal.operations.server_options import ServerOptions
 from boreal.operations.up_options import UpOptions
 from tests.support.cli.fixtures import directory
 from tests.support.ports import free_ports
@@ -25,16 +26,14 @@ def test_a_refused_first_up_leaves_the_directory_as_it_was(directory, name):
     (directory / name).write_text("the user's")
     before = set(directory.rglob("*"))
     with pytest.raises(BadUsage, match="oracle"):
-        bring_up(UpOptions(data_dir=directory, engine="oracle"))
+        bring_up(UpOptions(data_dir=directory, server=ServerOptions(engine="oracle")))
     assert set(directory.rglob("*")) == before
 
 
 def test_an_init_script_that_cannot_run_is_refused_before_the_fleet_exists(directory, tmp_path):
     (tmp_path / "seed.sh").write_bytes(b"true\r\n")
     writer, reader = free_ports(2)
-    options = UpOptions(
-        data_dir=directory, init_dir=tmp_path, postgres_port=writer, reader_port=reader
-    )
+    options = UpOptions(data_dir=directory, init=tmp_path, postgres_port=writer, reader_port=reader)
     with pytest.raises(BadUsage, match=r"seed\.sh has CRLF"):
         bring_up(options)
     assert not (directory / "cluster.json").exists()
