@@ -23,6 +23,8 @@ set(CMAKE_C_FLAGS_RELEASE -O2)
 set(CMAKE_C_VISIBILITY_PRESET hidden)
 set(CMAKE_POSITION_INDEPENDENT_CODE ON)
 add_compile_options(-Wall -Wextra -fsigned-char)  # on Arm, char is otherwise unsigned
+include_directories(boreal/system)  # invariant.h
+add_compile_options("-fmacro-prefix-map=${CMAKE_SOURCE_DIR}/=")  # for the file names that it prints
 
 # Builds NAME.so from every C file below the directories that follow NAME.
 function(boreal_library name)

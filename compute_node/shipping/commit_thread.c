@@ -5,6 +5,19 @@
  * It handles the steady state only. A function here returns false at any other event, such as an
  * error from a node or a closed connection. The thread then ends, and leaves the bytes that it did
  * not handle for Python (commit_thread.py).
+ *
+ * It does not parse the WAL. That passes through a ring (`struct wal`), and leaves in frames
+ * (boreal/rpc/frames.py) with an AppendRequest (proto/storage.proto).
+ *
+ * Invariants:
+ * - The ring is written only up to `limit`, which Python never lowers. So no WAL is overwritten
+ *   that is not durable, or that Python may read.
+ * - A node is sent only WAL that is in the ring, from its SCL on.
+ * - The VDL only rises, to an SCL that a majority has reached, and never past the received WAL.
+ *
+ * wal_buffer.py, outbox.py and `DurabilityTracker` are the reference. test_commit_thread.py
+ * switches between them and the thread at random, and test_commit_thread_replay.py compares their
+ * VDLs.
  */
 #define _GNU_SOURCE
 #include "commit_thread.h"
@@ -16,6 +29,8 @@
 #include <string.h>
 #include <time.h>
 #include <unistd.h>
+
+#include "invariant.h"
 
 #define EXPORT __attribute__((visibility("default")))
 
@@ -33,6 +48,7 @@ enum {
 
 /* PostgreSQL's "Streaming Replication Protocol". The sizes include the CopyData header. */
 enum { COPY_DATA = 'd', XLOG_DATA = 'w', KEEPALIVE = 'k', STANDBY_STATUS = 'r' };
+enum { COPY_LENGTH_AT = 1, XLOG_DATA_START_AT = 6 };
 enum { COPY_HEADER = 5, XLOG_DATA_HEADER = 30, KEEPALIVE_BYTES = 23, STATUS_BYTES = 39 };
 enum { UNIX_TO_POSTGRES_S = 946684800 };
 
@@ -128,6 +144,8 @@ append_wal(struct wal *wal, const uint8_t *data, size_t bytes)
 	const size_t at = wal->end % wal->capacity_bytes;
 	const size_t until_wrap = min(bytes, wal->capacity_bytes - at);
 
+	CHECK_INVARIANT(wal->end + bytes <= load(&wal->limit),
+					"the ring is written only within its reserved room");
 	memcpy(wal->ring + at, data, until_wrap);
 	memcpy(wal->ring, data + until_wrap, bytes - until_wrap);
 	store(&wal->end, wal->end + bytes);
@@ -167,7 +185,7 @@ handle_walsender_message(struct commit_thread *thread, const uint8_t *message, s
 	if (bytes == KEEPALIVE_BYTES && message[COPY_HEADER] == KEEPALIVE)
 		return !message[KEEPALIVE_BYTES - 1] || acknowledge(thread);
 	if (bytes < XLOG_DATA_HEADER || message[COPY_HEADER] != XLOG_DATA ||
-		get_big_endian(message + COPY_HEADER + 1, 8) != thread->wal.end)
+		get_big_endian(message + XLOG_DATA_START_AT, 8) != thread->wal.end)
 		return false;
 	append_wal(&thread->wal, message + XLOG_DATA_HEADER, bytes - XLOG_DATA_HEADER);
 	return true;
@@ -183,7 +201,7 @@ handle_walsender_messages(struct commit_thread *thread)
 
 	while (is_steady && source->received_bytes >= COPY_HEADER)
 	{
-		const size_t bytes = 1 + get_big_endian(at + 1, LENGTH_BYTES);
+		const size_t bytes = 1 + get_big_endian(at + COPY_LENGTH_AT, LENGTH_BYTES);
 
 		is_steady = at[0] == COPY_DATA && bytes <= RECEIVED_BYTES;
 		if (!is_steady || bytes > source->received_bytes)
@@ -256,6 +274,8 @@ send_append(struct commit_thread *thread, struct link *link)
 
 	if (link->scl < wal->start)
 		return false; /* it has to catch up from its peers */
+	CHECK_INVARIANT(link->scl < thread->groups.end && thread->groups.end <= wal->end,
+					"only received WAL is sent");
 	at = mempcpy(at, thread->header, thread->header_bytes);
 	at = put_field(at, REQUEST_START, link->scl);
 	at = put_field(at, REQUEST_VDL, thread->vdl);
@@ -372,6 +392,7 @@ advance_vdl(struct commit_thread *thread)
 
 	if (vdl <= thread->vdl)
 		return true;
+	CHECK_INVARIANT(vdl <= thread->wal.end, "only received WAL becomes durable");
 	/* Published first, so that nothing which follows from a commit can see an older VDL. */
 	store(&thread->vdl, vdl);
 	if (thread->source.durable)
@@ -474,6 +495,8 @@ boreal_commit_start(struct commit_thread *thread)
 	sigset_t all, before;
 	bool began;
 
+	CHECK_INVARIANT(thread->link_count <= MAX_LINKS && 2 * thread->quorum > thread->link_count,
+					"a write quorum is a majority of the storage nodes");
 	sigfillset(&all); /* leave signals to the Python threads */
 	pthread_sigmask(SIG_SETMASK, &all, &before);
 	began = pthread_create(&thread->id, NULL, serve, thread) == 0;

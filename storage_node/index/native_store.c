@@ -3,6 +3,15 @@
  *
  * LMDB forbids a process to open a lock file twice, so this environment has none. Python renews the
  * snapshot after each commit instead (Snapshot in database.py).
+ *
+ * A row of LMDB maps a key to the location of a record. image_files.py has the format of a
+ * location, and image_format.py that of a record.
+ *
+ * Invariants:
+ * - It writes nothing, and uses the snapshot and the open files only under `read_lock`.
+ * - A page is returned only if its record verifies against the row's key. Damage is a failed read.
+ *
+ * image_store.py is the reference, and test_native_reader.py compares the pages of the two.
  */
 #include "native_store.h"
 
@@ -16,8 +25,10 @@ enum { MDB_RDONLY = 0x20000, MDB_NOTLS = 0x200000, MDB_NOLOCK = 0x400000 };
 enum { MDB_LAST = 6, MDB_PREV = 12, MDB_SET_RANGE = 17 };
 enum { MDB_NOTFOUND = -30798, MDB_MAP_RESIZED = -30785 };
 
+/* A location's fields, which are big-endian. */
+enum { LOCATION_FILE_AT = 0, LOCATION_OFFSET_AT = 4, LOCATION_LENGTH_AT = 8, LOCATION_BYTES = 10 };
+
 enum {
-	LOCATION_BYTES = 10, /* image_files.py */
 	LARGEST_RECORD = LARGEST_PAGE + 128,
 	OPEN_FILES = 256, /* of all stores together */
 };
@@ -156,10 +167,11 @@ read_row(const struct native_store *store, const struct cipher *cipher, const st
 
 	if (row->location.bytes != LOCATION_BYTES)
 		return false;
-	length = __builtin_bswap16(u16(location + 8));
+	length = __builtin_bswap16(u16(location + LOCATION_LENGTH_AT));
 	if (length < head || length > sizeof record ||
-		(file = open_file(store, __builtin_bswap32(u32(location)))) < 0 ||
-		pread(file, record, length, __builtin_bswap32(u32(location + 4))) != (ssize_t) length)
+		(file = open_file(store, __builtin_bswap32(u32(location + LOCATION_FILE_AT)))) < 0 ||
+		pread(file, record, length, __builtin_bswap32(u32(location + LOCATION_OFFSET_AT))) !=
+			(ssize_t) length)
 		return false;
 	length -= head;
 	if (cipher)

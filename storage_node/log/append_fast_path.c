@@ -2,6 +2,20 @@
  * The fast path of Append: the next WAL bytes, for an open segment file with enough space.
  *
  * Any other request is left untouched for Python (storage_node/log/segment.py).
+ *
+ * A plain file is PostgreSQL's own WAL segment (log.h), and segment_file.py has the format of its
+ * checksum file, the sidecar. encrypted_file.c writes the other kind. A request is a frame
+ * (boreal/rpc/frames.py) with an AppendRequest (proto/storage.proto).
+ *
+ * Invariants:
+ * - Only the promised epoch appends, and only at the end of the WAL.
+ * - The order is: write, sync, then the sidecar's tail word, the SCL, the VDL and the response. So
+ *   nobody learns of WAL that is not durable.
+ * - After a failed write or sync, the WAL ends where it did.
+ * - Zeros are written only past the end of the WAL.
+ *
+ * `Segment.stage` and `Segment.flush` are the reference. test_append_fast_path.py compares the two,
+ * and sends damaged frames under AddressSanitizer.
  */
 #define _GNU_SOURCE
 #define _FILE_OFFSET_BITS 64 /* the tests' lossy disk intercepts the 64-bit calls */
@@ -17,7 +31,8 @@ enum {
 	CHECKSUMS_AT = 64,				/* in a file's sidecar */
 };
 
-enum { TAIL = 2 }; /* a word of the sidecar (segment_file.py) */
+/* A word of the sidecar: the fill level, above the CRC of the partial page. */
+enum { TAIL = 2, TAIL_FILLED_SHIFT = 32 };
 
 struct request
 {
@@ -136,8 +151,9 @@ read_request(const uint8_t *at, const uint8_t *end, struct request *request)
 static bool
 valid_page_headers(const uint8_t *data, size_t bytes, uint64_t at)
 {
-	for (size_t first = -at % PAGE_BYTES; first + 16 <= bytes; first += PAGE_BYTES)
-		if (!has_page_magic(data + first) || u64(data + first + 8) != at + first)
+	for (size_t first = -at % PAGE_BYTES; first + XLP_PAGEADDR_AT + sizeof(uint64_t) <= bytes;
+		 first += PAGE_BYTES)
+		if (!has_page_magic(data + first) || u64(data + first + XLP_PAGEADDR_AT) != at + first)
 			return false;
 	return true;
 }
@@ -164,6 +180,8 @@ zero_ahead(struct append_state *append, uint64_t from, uint64_t to, size_t appen
 
 	if (from <= append->zeroed || appended_bytes >= ZEROS_AHEAD)
 		return;
+	CHECK_INVARIANT(append->filled < from && from <= to && to - from <= sizeof zeros,
+					"only zeros are written ahead, and only past the durable WAL");
 	(void) !write_all(append->file, zeros, to - from, from); /* they only save time */
 	append->zeroed = to;
 }
@@ -232,7 +250,8 @@ max_u64(uint64_t one, uint64_t other)
 static int
 write_answer(uint8_t *answer, uint64_t scl)
 {
-	uint8_t *at = answer + LENGTH_BYTES + 3;
+	enum { HEAD_BYTES = LENGTH_BYTES + 3 }; /* then the ack's tag and length, and the SCL's tag */
+	uint8_t *at = answer + HEAD_BYTES;
 	int length;
 
 	for (; scl > 0x7F; scl >>= 7)
@@ -242,7 +261,7 @@ write_answer(uint8_t *answer, uint64_t scl)
 	memcpy(answer,
 		   (uint8_t[]){0, 0, 0, length - LENGTH_BYTES, RESPONSE_ACK, length - LENGTH_BYTES - 2,
 					   ACK_SCL},
-		   7);
+		   HEAD_BYTES);
 	return length;
 }
 
@@ -315,7 +334,7 @@ append_plain(struct append_state *append, const uint8_t *data, size_t bytes)
 		update_checksums(append, data, bytes);
 		if (sync_file(append))
 		{
-			publish(append->sidecar + TAIL, end << 32 | append->crc);
+			publish(append->sidecar + TAIL, end << TAIL_FILLED_SHIFT | append->crc);
 			return true;
 		}
 	}
@@ -336,6 +355,10 @@ boreal_append(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, 
 	struct request request = {0};
 	uint64_t end;
 
+	CHECK_INVARIANT(append->begin % WAL_SEGMENT_BYTES == 0,
+					"a WAL file begins at a segment boundary");
+	CHECK_INVARIANT(!append->sidecar != !append->encrypted,
+					"a WAL file is either plain or encrypted");
 	if (!is_fast_path(volume, volume_bytes, frame, frame_bytes, append, &request) ||
 		!(append->encrypted ? append_encrypted : append_plain)(append, request.data,
 															   request.data_bytes))

@@ -4,6 +4,10 @@
  *
  * Python hands over the connection and the last WAL file, and can stop the thread between two
  * appends. On any other request the thread stops by itself and returns the unhandled bytes.
+ *
+ * It stores nothing itself: append_fast_path.c has the formats and their invariants. Its own
+ * invariant is that each frame is either applied and answered here, or returned whole.
+ * test_append_thread.py compares its WAL with Python's.
  */
 #define _GNU_SOURCE
 #include <errno.h>

@@ -1,3 +1,31 @@
+/*
+ * Appends to and reads from one WAL file of an encrypted volume.
+ *
+ *   offset                        size                  content
+ *   0                             4 KiB                 magic and first LSN; only Python uses them
+ *   TAILS_AT                      TAIL_SLOT_BYTES       the tail with an even sequence number
+ *   TAILS_AT + TAIL_SLOT_BYTES    TAIL_SLOT_BYTES       the tail with an odd one
+ *   PAGES_AT - TAG_BYTES          TAG_BYTES             a random seed, in the second slot's padding
+ *   offset_of(n)                  ENCRYPTED_PAGE_BYTES  full WAL page n
+ *
+ * A page is one encrypted block (cipher.h). A tail is a `tail_head` in the clear, and then the
+ * partial last page as a block. Each block is authenticated with its position and with the tag of
+ * the last full page before it, or else the seed. So the blocks of two histories do not decrypt
+ * together.
+ *
+ * Invariants:
+ * - An append overwrites nothing that is acknowledged: it writes only pages past the last full one,
+ *   and the slot that does not hold the durable tail.
+ * - `filled` and the tail in memory advance only after the sync, so a failed append changes
+ *   neither.
+ * - An append ends before the file does. Python writes a file's last byte, and begins the next
+ *   file.
+ * - A read returns only authenticated bytes below the SCL. At damage it stops short.
+ *
+ * encrypted_file.py is the reference, and explains the recovery from a crash.
+ * test_append_fast_path.py has each of the two read what the other wrote, and
+ * test_encrypted_log_in_c.py adds damage and truncations.
+ */
 #define _GNU_SOURCE
 #define _FILE_OFFSET_BITS 64
 #include "encrypted_file.h"
@@ -13,11 +41,13 @@ enum {
 	ENCRYPTED_PAGE_BYTES = PAGE_BYTES + CIPHER_OVERHEAD,
 	SEGMENT_PAGES = WAL_SEGMENT_BYTES / PAGE_BYTES,
 	PAGES_PER_WRITE = 16,
+	TAIL_SLOTS = 2,
 };
 
 struct tail_head
 {
-	uint64_t sequence, filled;
+	uint64_t sequence; /* rises with each sync */
+	uint64_t filled;   /* the bytes of WAL in the file */
 };
 
 struct tail_slot
@@ -39,6 +69,14 @@ struct tail_aad
 	uint64_t segment;
 	struct tail_head head;
 };
+
+_Static_assert(sizeof(struct tail_head) == 16 && sizeof(struct tail_slot) == TAIL_SLOT_BYTES,
+			   "a tail slot has no padding");
+_Static_assert(sizeof(struct page_aad) == 24 && sizeof(struct tail_aad) == 32,
+			   "associated data has no padding");
+_Static_assert(TAILS_AT + TAIL_SLOTS * TAIL_SLOT_BYTES == PAGES_AT, "the pages follow the tails");
+_Static_assert(sizeof(struct tail_head) + ENCRYPTED_PAGE_BYTES <= TAIL_SLOT_BYTES - TAG_BYTES,
+			   "the longest tail ends before the seed");
 
 #define PAGE_LOCATION(segment, number, tag)                                                        \
 	((struct location){                                                                            \
@@ -76,6 +114,7 @@ write_pages(const struct append_state *append, const uint8_t *data, size_t bytes
 	uint8_t blocks[PAGES_PER_WRITE][ENCRYPTED_PAGE_BYTES];
 	size_t count = 0;
 
+	CHECK_INVARIANT(first < end, "only full pages are written as pages");
 	memcpy(tail->rest + held, data, PAGE_BYTES - held);
 	for (uint64_t number = first; number < end; number++)
 	{
@@ -106,6 +145,8 @@ append_encrypted(struct append_state *append, const uint8_t *data, size_t bytes)
 	struct tail_slot slot;
 	uint8_t tag[TAG_BYTES];
 
+	CHECK_INVARIANT(append->filled < head.filled && head.filled < WAL_SEGMENT_BYTES,
+					"an append ends past the durable WAL, and within its file");
 	tail->has_failed = true;
 	memcpy(tag, tail->tag, TAG_BYTES);
 	if (head.filled / PAGE_BYTES == append->filled / PAGE_BYTES)
@@ -123,7 +164,7 @@ append_encrypted(struct append_state *append, const uint8_t *data, size_t bytes)
 	if (!encrypt_block(tail->cipher, TAIL_LOCATION(append->begin, head, tag), rest, rest_bytes,
 					   slot.block) ||
 		!write_all(append->file, &slot, sizeof head + rest_bytes + CIPHER_OVERHEAD,
-				   TAILS_AT + head.sequence % 2 * TAIL_SLOT_BYTES) ||
+				   TAILS_AT + head.sequence % TAIL_SLOTS * TAIL_SLOT_BYTES) ||
 		!sync_file(append))
 		return false;
 
@@ -174,13 +215,13 @@ static bool
 read_last_page(const struct cipher *cipher, struct page_address page, size_t skip, uint8_t *to,
 			   size_t bytes)
 {
-	struct tail_slot slots[2];
+	struct tail_slot slots[TAIL_SLOTS];
 	uint8_t tag[TAG_BYTES];
 
 	if (pread(page.file, slots, sizeof slots, TAILS_AT) != sizeof slots)
 		return false;
-	for (size_t tried = 0, newest = slots[1].head.sequence > slots[0].head.sequence; tried < 2;
-		 tried++)
+	for (size_t tried = 0, newest = slots[1].head.sequence > slots[0].head.sequence;
+		 tried < TAIL_SLOTS; tried++)
 	{
 		struct tail_slot *slot = &slots[newest ^ tried];
 		const uint64_t number = slot->head.filled / PAGE_BYTES;

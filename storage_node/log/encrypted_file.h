@@ -1,4 +1,4 @@
-/* Appends to and reads from a WAL file of an encrypted volume. encrypted_file.py has the format. */
+/* Appends to and reads from a WAL file of an encrypted volume. encrypted_file.c has the format. */
 #ifndef BOREAL_ENCRYPTED_FILE_H
 #define BOREAL_ENCRYPTED_FILE_H
 

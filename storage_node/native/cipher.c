@@ -1,3 +1,20 @@
+/*
+ * Encrypts and decrypts the blocks of an encrypted volume with AES-256-GCM.
+ *
+ *   offset          size           content
+ *   0               SALT_BYTES     the salt, from which the session key is derived
+ *   SALT_BYTES      COUNTER_BYTES  the nonce counter, big-endian
+ *   CIPHERTEXT_AT   as plaintext   the ciphertext
+ *   after that      TAG_BYTES      the tag, which also covers the block's location
+ *
+ * Invariants:
+ * - No nonce is used twice under one session key (`struct cipher` says why).
+ * - A block that was altered or moved is an error of `decrypt_block`.
+ *
+ * `VolumeCipher` in boreal/security/encryption.py is the reference, and describes the keys.
+ * test_append_fast_path.py has each of the two decrypt the other's blocks, and
+ * test_encrypted_log_in_c.py looks for repeated nonces on disk.
+ */
 #include "cipher.h"
 
 #include <pthread.h>
@@ -6,6 +23,9 @@
 
 enum { NONCE_BYTES = 12, CACHED_KEYS = 64 };
 enum { EVP_CTRL_AEAD_GET_TAG = 0x10, EVP_CTRL_AEAD_SET_TAG = 0x11 }; /* evp.h */
+
+_Static_assert(COUNTER_BYTES == sizeof(uint64_t) && SALT_BYTES == 2 * sizeof(uint64_t),
+			   "the counter is one word, and the salt is two");
 
 struct session_key
 {
@@ -110,6 +130,9 @@ encrypt_block(struct cipher *cipher, struct location location, const uint8_t *pl
 	void *context;
 	int length;
 
+	CHECK_INVARIANT(u64(cipher->salt) || u64(cipher->salt + sizeof(uint64_t)),
+					"a cipher has a random salt");
+	CHECK_INVARIANT(counter != UINT64_MAX, "the nonce counter never wraps around");
 	memcpy(block, cipher->salt, SALT_BYTES);
 	memcpy(block + SALT_BYTES, &counter, COUNTER_BYTES);
 	return cipher->pid == getpid() && (context = begin_block(cipher, location, block, true)) &&

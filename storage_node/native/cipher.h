@@ -1,5 +1,4 @@
-/* Encrypts and decrypts blocks as VolumeCipher does (boreal/security/encryption.py has the format).
- */
+/* Encrypts and decrypts blocks as VolumeCipher does. cipher.c has the format. */
 #ifndef BOREAL_CIPHER_H
 #define BOREAL_CIPHER_H
 

@@ -3,6 +3,16 @@
  *
  * A read is all or nothing. At anything unusual it gives up and reports no reason: Python then
  * serves the read, or raises the error.
+ *
+ * The formats are those of the layers (layer_file.py), the page images (native_store.c) and the WAL
+ * (log.h). An image's key is its page's key (table.h) and then its LSN, big-endian.
+ *
+ * Invariants:
+ * - It stores nothing, and a whole read happens under `read_lock`, with views that do not change.
+ * - A page is served only as of an LSN that the index has reached, with all its records up to there
+ *   and none that ends later.
+ *
+ * materialize.py is the reference, and test_native_reader.py compares the two with a model.
  */
 #include "native_reader.h"
 
@@ -75,12 +85,13 @@ find_extents(const struct view *view, const struct read *read, struct plan *plan
 static void
 make_key(uint8_t key[IMAGE_KEY], const struct read *read, uint32_t block)
 {
-	for (size_t part = 0; part < 3; part++)
-		put_big_endian(key + 4 * part, read->fork.relation[part]);
-	key[KEY_BLOCK_AT - 1] = (uint8_t) read->fork.fork;
+	put_big_endian(key + KEY_TABLESPACE_AT, read->fork.relation[0]);
+	put_big_endian(key + KEY_DATABASE_AT, read->fork.relation[1]);
+	put_big_endian(key + KEY_RELATION_AT, read->fork.relation[2]);
+	key[KEY_FORK_AT] = (uint8_t) read->fork.fork;
 	put_big_endian(key + KEY_BLOCK_AT, block);
 	put_big_endian(key + PAGE_KEY, (uint32_t) (read->lsn >> 32));
-	put_big_endian(key + PAGE_KEY + 4, (uint32_t) read->lsn);
+	put_big_endian(key + PAGE_KEY + sizeof(uint32_t), (uint32_t) read->lsn);
 }
 
 static bool
@@ -202,7 +213,7 @@ apply_chains(const struct view *view, const struct read *read, const struct plan
 
 			if (log_at(&run, entries[next]) < 0)
 				return VIEW_OUTDATED;
-			if (!(done = view->redo(pages[place], &run, entries + next, end - next)))
+			if (!(done = call_redo(view->redo, pages[place], &run, entries + next, end - next)))
 				return DECLINED;
 			next += (uint32_t) done;
 		}

@@ -73,7 +73,7 @@ def _build(name: str, sanitizers: str) -> Path:
     directory = Path(tempfile.mkdtemp(prefix="boreal-sanitized-"))
     atexit.register(shutil.rmtree, directory)
     built, folders = directory / "library.so", _SOURCES[name]
-    include = [f"-I{folder}" for folder in folders]
+    include = [f"-I{folder}" for folder in (*folders, _ROOT / "boreal/system")]
     flags = ("-g", "-O1", f"-fsanitize={sanitizers}", "-shared", "-fPIC", *include)
     sources = [file for folder in folders for file in folder.rglob("*.c")]
     subprocess.run([*compiler(), *flags, "-o", built, *sources], check=True)

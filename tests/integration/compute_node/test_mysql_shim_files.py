@@ -6,10 +6,12 @@ Its files are then compared with the volume, and read back through the holes of 
 
 import errno
 import os
+import signal
 import subprocess
 import sys
 import textwrap
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -386,6 +388,17 @@ def test_a_checkpoint_releases_the_redo_of_a_dropped_tablespace(volume):
 def test_it_exits_rather_than_go_on_wrongly(volume, script, message):
     with agent_of(volume) as agent:
         assert message in run(agent, script.format(sn=agent.start.redo_sn), code=70)
+
+
+def test_it_aborts_rather_than_log_a_misaligned_record(volume):
+    with agent_of(volume) as agent:
+        start_file, wal = Path(agent.environment["BOREAL_MYSQL_SHIM"]), bytes(volume.wal)
+        right, wrong = (end.to_bytes(8, "little") for end in (volume.end, volume.end + 1))
+        start_file.write_bytes(start_file.read_bytes().replace(right, wrong, 1))
+        script = "resource.setrlimit(resource.RLIMIT_CORE, (0, 0)); os.mkdir('d')"
+        output = run(agent, script, code=-signal.SIGABRT)
+    assert "invariant violated: a record begins at a multiple of 8" in output
+    assert volume.wal == wal
 
 
 @pytest.mark.parametrize(

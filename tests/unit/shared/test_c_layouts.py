@@ -24,8 +24,8 @@ ROOT = Path(__file__).parents[3]
 SCANNER, REDO = "boreal/engines/postgres/native", "boreal/engines/postgres/redo/native"
 MYSQL, CHANNEL = "boreal/engines/mysql", "boreal/rpc/native"
 INDEX, LOG, PAGES = "storage_node/index", "storage_node/log", "storage_node/pages"
-CIPHER = "storage_node/native"
-INCLUDED = (SCANNER, CHANNEL, CIPHER, INDEX, f"{MYSQL}/innodb", "compute_node/engines/shim")
+CIPHER, SYSTEM = "storage_node/native", "boreal/system"
+INCLUDED = (SCANNER, CHANNEL, CIPHER, INDEX, SYSTEM, f"{MYSQL}/innodb", "compute_node/engines/shim")
 DIRECT_READ = "compute_node/engines/postgres/shim/direct_read.c"
 
 

@@ -1,5 +1,10 @@
-/* Applies a redo record to its page: the simple types here, the others in btr.c and undo.c. */
+/*
+ * Applies a redo record to its page: the simple types here, the others in btr.c and undo.c.
+ *
+ * mlog.h has the format, and redo.h the invariants and the test.
+ */
 #include "apply.h"
+#include "invariant.h"
 #include "page.h"
 
 #include <string.h>
@@ -17,9 +22,13 @@ apply(uint8_t *page, const struct redo_record *record, const struct mlog_body *b
 		case MLOG_2BYTES:
 		case MLOG_4BYTES:
 		case MLOG_8BYTES:
+			CHECK_INVARIANT(body->offset + type <= INNODB_PAGE_BYTES,
+							"a parsed integer lies within its page");
 			mach_write(page + body->offset, type, body->value);
 			return true;
 		case MLOG_WRITE_STRING:
+			CHECK_INVARIANT(body->offset + input_left(&body->data) <= INNODB_PAGE_BYTES,
+							"a parsed string lies within its page");
 			memcpy(page + body->offset, body->data.at, input_left(&body->data));
 			return true;
 		case MLOG_INIT_FILE_PAGE:

@@ -1,4 +1,8 @@
-/* Applies the redo records that insert, change and delete the rows of an index page. */
+/*
+ * Applies the redo records that insert, change and delete the rows of an index page.
+ *
+ * page.h has the format, and redo.h the invariants and the test.
+ */
 #include "apply.h"
 #include "page.h"
 

@@ -1,4 +1,8 @@
-/* The parts of a page that InnoDB sets when it writes the page, and that redo does not cover. */
+/*
+ * The parts of a page that InnoDB sets when it writes the page, and that redo does not cover.
+ *
+ * mlog.h has the format, and redo.h the invariants and the test.
+ */
 #include "../../postgres/native/log.h"
 #include "mlog.h"
 
@@ -12,12 +16,12 @@ void
 innodb_stamp_page(uint8_t *page, uint64_t lsn)
 {
 	mach_write(page + FIL_PAGE_LSN, 8, lsn);
-	mach_write(page + FIL_PAGE_TRAILER + 4, 4, lsn);
+	mach_write(page + FIL_PAGE_TRAILER_LSN, 4, lsn);
 
 	uint32_t checksum = crc_of(page, FIL_PAGE_OFFSET, FIL_PAGE_FILE_FLUSH_LSN) ^
 						crc_of(page, FIL_PAGE_DATA, FIL_PAGE_TRAILER);
 
-	mach_write(page, 4, checksum);
+	mach_write(page + FIL_PAGE_SPACE_OR_CHKSUM, 4, checksum);
 	mach_write(page + FIL_PAGE_TRAILER, 4, checksum);
 }
 

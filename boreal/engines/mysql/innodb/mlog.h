@@ -49,13 +49,15 @@ enum mlog_type {
 
 /* What every page begins and ends with. */
 enum {
+	FIL_PAGE_SPACE_OR_CHKSUM = 0,
 	FIL_PAGE_OFFSET = 4,
 	FIL_PAGE_LSN = 16,
 	FIL_PAGE_TYPE = 24,
 	FIL_PAGE_FILE_FLUSH_LSN = 26,
 	FIL_PAGE_SPACE_ID = 34,
 	FIL_PAGE_DATA = 38,
-	FIL_PAGE_TRAILER = INNODB_PAGE_BYTES - 8,
+	FIL_PAGE_TRAILER = INNODB_PAGE_BYTES - 8,	  /* the checksum again */
+	FIL_PAGE_TRAILER_LSN = INNODB_PAGE_BYTES - 4, /* the low half of the LSN */
 };
 
 /* Values of FIL_PAGE_TYPE. */

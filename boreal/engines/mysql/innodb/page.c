@@ -1,6 +1,8 @@
 /*
  * Operations on an index page. Redo names rows by offset and leaves the placement of a new row to
  * the page, so each operation must give the very bytes that InnoDB's does, unused ones included.
+ *
+ * page.h has the format, and redo.h the invariants and the test.
  */
 #include "page.h"
 
@@ -21,6 +23,10 @@ static const char OLD_INFIMUM_SUPREMUM[] = "\x08\x01\x00\x00\x03\x00\x74"
 										   "infimum\0"
 										   "\x09\x01\x00\x08\x03\x00\x00"
 										   "supremum\0";
+
+_Static_assert(sizeof NEW_INFIMUM_SUPREMUM - 1 == PAGE_NEW_SUPREMUM_END - PAGE_DATA &&
+				   sizeof OLD_INFIMUM_SUPREMUM - 1 == PAGE_OLD_SUPREMUM_END - PAGE_DATA,
+			   "the infimum and the supremum fill an empty page's heap");
 
 static uint32_t
 slot_offset(uint32_t slot)

@@ -1,4 +1,8 @@
-/* Decodes redo records. A record has no length field, so finding its end takes all of this. */
+/*
+ * Decodes redo records. A record has no length field, so finding its end takes all of this.
+ *
+ * mlog.h has the format, and redo.h the invariants and the test.
+ */
 #include "mlog.h"
 
 enum { MLOG_SINGLE_REC_FLAG = 0x80 };

@@ -1,4 +1,8 @@
-/* Finds the size of a row and the place of a field in it, and overwrites fields. */
+/*
+ * Finds the size of a row and the place of a field in it, and overwrites fields.
+ *
+ * rec.h has the format, and redo.h the invariants and the test.
+ */
 #include "rec.h"
 
 #include <string.h>

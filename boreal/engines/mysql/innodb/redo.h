@@ -1,6 +1,19 @@
 /*
  * InnoDB's redo records (MySQL 8.4, 16 KiB pages): where one ends, and what it does to its page.
- * The storage nodes and the shim both compile this. No input makes it read or write out of bounds.
+ * The storage nodes and the shim both compile this.
+ *
+ * A record is a type byte, for most types a space id and a page number, and a body that depends on
+ * the type (parse.c). It has no length. mach.h has the encodings of integers, mlog.h the types and
+ * the fields of every page, page.h the index page, rec.h the row, and undo.c the undo page.
+ *
+ * Invariants of every file in this directory:
+ * - No record or page, however damaged, causes an access outside of them. It gives REDO_INVALID or
+ *   false.
+ * - A record is applied only after all of it was parsed.
+ * - A page gets the very bytes that InnoDB gives it, unused ones included.
+ *
+ * There is no such redo in Python, so MySQL is the reference. test_innodb_redo.py compares the
+ * pages with those that it flushed, and then damages records and pages under AddressSanitizer.
  */
 #ifndef BOREAL_INNODB_REDO_H
 #define BOREAL_INNODB_REDO_H
@@ -10,6 +23,9 @@
 #include <stdint.h>
 
 enum { INNODB_PAGE_BYTES = 16384 };
+
+/* A block of a redo file: a header, data, and a checksum. */
+enum { LOG_BLOCK_BYTES = 512, LOG_BLOCK_HEADER = 12, LOG_BLOCK_DATA = 496 };
 
 enum redo_target {
 	REDO_NO_TARGET,
@@ -40,7 +56,7 @@ bool redo_apply(uint8_t *page, const uint8_t *bytes, size_t length);
 static inline uint64_t
 innodb_lsn(uint64_t sn)
 {
-	return sn / 496 * 512 + sn % 496 + 12;
+	return sn / LOG_BLOCK_DATA * LOG_BLOCK_BYTES + sn % LOG_BLOCK_DATA + LOG_BLOCK_HEADER;
 }
 
 /* Sets the page's LSN and checksums, as InnoDB does before it writes a page. */

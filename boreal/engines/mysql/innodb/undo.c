@@ -1,4 +1,8 @@
-/* Applies the redo records of undo log pages. The names are InnoDB's (trx0undo.h). */
+/*
+ * Applies the redo records of undo log pages. The names are InnoDB's (trx0undo.h).
+ *
+ * The offsets below are the format. redo.h has the invariants and the test.
+ */
 #include "apply.h"
 
 #include <string.h>

@@ -3,6 +3,11 @@
  *
  * The LSN and checksums are set once, after the last record. They depend on that record alone, so
  * the page is the same however its records are divided into runs.
+ *
+ * items.h has the format. Invariants: every change lies within its page, because records.c has
+ * verified the item. A run changes the caller's page only if all its records fit.
+ *
+ * There is no twin in Python. test_mysql_volume.py compares the pages with a model.
  */
 #include "changes.h"
 #include "run.h"
@@ -40,12 +45,16 @@ apply_change(struct target *target, const struct change *change)
 				target->outcome = MISMATCH;
 			break;
 		case CHANGE_WRITE:
+			CHECK_INVARIANT(change->offset + length <= INNODB_PAGE_BYTES,
+							"a write lies within its block");
 			memcpy(page + change->offset, change->data.at, length);
 			break;
 		case CHANGE_ZERO:
 			memset(page + change->offset, 0, INNODB_PAGE_BYTES - change->offset);
 			break;
 		case CHANGE_IMAGE:
+			CHECK_INVARIANT(change->offset <= length && length <= INNODB_PAGE_BYTES,
+							"an image and its run of zeros make one page");
 			memcpy(page, change->data.at, change->offset);
 			memcpy(page + INNODB_PAGE_BYTES - (length - change->offset),
 				   change->data.at + change->offset, length - change->offset);

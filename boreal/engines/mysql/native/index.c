@@ -1,4 +1,13 @@
-/* Lists the pages that records change, for a storage node's page index. */
+/*
+ * Lists the pages that records change, for a storage node's page index.
+ *
+ * items.h has the format. Invariants: a record is added whole or not at all, with one entry for
+ * each of its pages. That is a base if any of its changes makes the page's earlier content
+ * irrelevant.
+ *
+ * `MysqlRedo` in redo.py indexes the records that the scan leaves, and
+ * test_mysql_items_at_random.py compares the two.
+ */
 #include "block_refs.h"
 #include "changes.h"
 

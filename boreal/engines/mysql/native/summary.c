@@ -4,12 +4,19 @@
  * one extent, and a table's AUTO_INCREMENT records become the highest of them.
  *
  * With `file_contents`, the writes to files are copied too, and redo is not read.
+ *
+ * items.h has the format of the input and of the copied items. The body of a SUMMARY_EXTENT is a
+ * file's number and its end, and that of a SUMMARY_METADATA is `struct metadata` and the redo
+ * record.
+ *
+ * Invariant: replaying the summary gives the same state as the records would, however the WAL is
+ * divided between calls. test_mysql_volume_state.py compares that state with a model.
  */
 #include "mach.h"
 #include "records.h"
 
 enum { SUMMARY_EXTENT = 64, SUMMARY_METADATA = 65 };
-enum { EXTENT_BYTES = 12, AUTO_INCREMENT = 2, TABLE_SLOTS = 256 };
+enum { EXTENT_END_AT = 4, EXTENT_BYTES = 12, AUTO_INCREMENT = 2, TABLE_SLOTS = 256 };
 
 struct summary
 {
@@ -26,6 +33,8 @@ struct metadata
 	uint64_t table, kind, version, value, sn;
 };
 
+_Static_assert(sizeof(struct metadata) == 40, "the layout of _METADATA in summary.py");
+
 /* The bodies in the output that later items may be merged into. */
 struct mergeable
 {
@@ -41,7 +50,7 @@ append(struct summary *summary, uint8_t kind, uint32_t length)
 	if (summary->capacity - summary->used < ITEM_HEADER + (uint64_t) length)
 		return NULL;
 	item[0] = kind;
-	memcpy(item + 1, &length, sizeof length);
+	memcpy(item + ITEM_LENGTH_AT, &length, sizeof length);
 	summary->used += ITEM_HEADER + (uint64_t) length;
 	return item + ITEM_HEADER;
 }
@@ -114,22 +123,22 @@ add_extent(struct summary *summary, struct mergeable *mergeable, const struct it
 
 	if (!mergeable->extent || u32(mergeable->extent) != item->file)
 		mergeable->extent = append(summary, SUMMARY_EXTENT, EXTENT_BYTES);
-	else if (u64(mergeable->extent + 4) >= end)
+	else if (u64(mergeable->extent + EXTENT_END_AT) >= end)
 		return true;
 	if (!mergeable->extent)
 		return false;
-	memcpy(mergeable->extent, &item->file, 4);
-	memcpy(mergeable->extent + 4, &end, 8);
+	memcpy(mergeable->extent, &item->file, sizeof item->file);
+	memcpy(mergeable->extent + EXTENT_END_AT, &end, sizeof end);
 	return true;
 }
 
 static bool
 add_copy(struct summary *summary, struct mergeable *mergeable, const uint8_t *item)
 {
-	uint8_t *body = append(summary, item[0], u32(item + 1));
+	uint8_t *body = append(summary, item[0], u32(item + ITEM_LENGTH_AT));
 
 	if (body)
-		memcpy(body, item + ITEM_HEADER, u32(item + 1));
+		memcpy(body, item + ITEM_HEADER, u32(item + ITEM_LENGTH_AT));
 	memset(mergeable, 0, sizeof *mergeable);
 	return body != NULL;
 }

@@ -2,6 +2,11 @@
  * Redo of a batch of pages (storage_node/pages/batch.py), in steps. A step applies entries of one
  * WAL segment, the oldest that any page still needs, so each segment is opened once per batch.
  * A page goes on into later segments that are open already, while it is in the processor's cache.
+ *
+ * An entry's format is in storage_node/index/entries.py. Invariant: each page has exactly its
+ * records before `next` applied, in WAL order, so Python can continue it from there.
+ *
+ * materialize.py is the reference, and test_batch.py and test_materialize.py compare the two.
  */
 #include "run.h"
 
@@ -74,8 +79,8 @@ boreal_batch_apply(struct batch *batch, redo_function *redo, struct run *run, si
 		{
 			extend_step(batch, place, run, capacity - total);
 			run->block = batch->blocks[place];
-			done = redo(batch->pages + (size_t) place * batch->page_bytes, run,
-						batch->entries + batch->next[place], batch->step[place]);
+			done = call_redo(redo, batch->pages + (size_t) place * batch->page_bytes, run,
+							 batch->entries + batch->next[place], batch->step[place]);
 		}
 		total += done;
 		if (done)

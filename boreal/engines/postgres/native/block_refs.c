@@ -4,12 +4,18 @@
  *
  * Anything unusual ends the batch, and the Python decoder reports the error if there is one. No
  * input, however damaged, causes an access outside the given buffers.
+ *
+ * log.h has the format of records. Invariants: a record is added whole or not at all, only after
+ * its CRC and its link to the previous one were verified, and only if the batch has room for all
+ * its references.
+ *
+ * test_block_refs.py and test_block_refs_at_random.py compare the scanner with Python's decoder.
  */
 #include "block_refs.h"
 
-enum { NEXT_BLOCK_HEADER = 4 + 4 };	  /* of a block of the same relation as the one before */
-enum { MAIN_FORK = 0, MAP_FORK = 2 }; /* common/relpath.h */
-enum { HEAPBLOCKS_PER_PAGE = (PAGE_BYTES - 24) * 4 }; /* access/heap/visibilitymap.c */
+enum { NEXT_BLOCK_HEADER = BLOCK_HEADER - LOCATOR_BYTES }; /* with SAME_RELATION */
+enum { MAIN_FORK = 0, MAP_FORK = 2 };					   /* common/relpath.h */
+enum { HEAPBLOCKS_PER_PAGE = (PAGE_BYTES - 24) * 4 };	   /* access/heap/visibilitymap.c */
 enum { REFERENCES_PER_RECORD = 4 }; /* two blocks at most, and bits of both that are cleared */
 
 /* What to do with a record; as in boreal/engines/postgres/wal/block_refs.py. */
@@ -23,13 +29,14 @@ EXPORT const size_t boreal_scan_bytes = sizeof(struct scan);
 static inline bool
 has_inconsistent_data_flag(const uint8_t *block)
 {
-	return !(block[1] & HAS_DATA) != !u16(block + 2);
+	return !(block[BLOCK_FLAGS_AT] & HAS_DATA) != !u16(block + BLOCK_LENGTH_AT);
 }
 
 static inline struct page_id
 page_id_of(const uint8_t *key, uint32_t fork)
 {
-	return (struct page_id){u32(key), u32(key + 4), u32(key + 8), fork, u32(key + 12)};
+	return (struct page_id){u32(key), u32(key + LOCATOR_DATABASE_AT),
+							u32(key + LOCATOR_RELATION_AT), fork, u32(key + LOCATOR_BYTES)};
 }
 
 /* Clearing bits does not extend the visibility map. */
@@ -47,9 +54,10 @@ add_cleared(struct scan *scan, const uint8_t *heap_key, uint64_t start, uint64_t
 static inline bool
 is_cleared_map(const uint8_t *record, const uint8_t *at)
 {
-	return (record[17] == RMGR_HEAP || record[17] == RMGR_HEAP2) &&
-		   record + u32(record) - at >= NEXT_BLOCK_HEADER + 2 && at[0] <= MAX_BLOCK_ID &&
-		   at[1] == (SAME_RELATION | MAP_FORK) && !u16(at + 2);
+	return (record[XL_RMID_AT] == RMGR_HEAP || record[XL_RMID_AT] == RMGR_HEAP2) &&
+		   record + u32(record) - at >= NEXT_BLOCK_HEADER + MAIN_SHORT_HEADER &&
+		   at[0] <= MAX_BLOCK_ID && at[BLOCK_FLAGS_AT] == (SAME_RELATION | MAP_FORK) &&
+		   !u16(at + BLOCK_LENGTH_AT);
 }
 
 /*
@@ -61,17 +69,17 @@ ends_headers(const uint8_t *record, const uint8_t *at, uint32_t data_bytes, uint
 {
 	int64_t left = (int64_t) u32(record) - data_bytes - (at - record);
 
-	while (left >= 5 && (at[0] == ORIGIN || at[0] == TOPLEVEL_XID))
+	while (left >= TOPLEVEL_XID_HEADER && (at[0] == ORIGIN || at[0] == TOPLEVEL_XID))
 	{
-		const int part_bytes = at[0] == ORIGIN ? 3 : 5;
+		const int part_bytes = at[0] == ORIGIN ? ORIGIN_HEADER : TOPLEVEL_XID_HEADER;
 
 		at += part_bytes;
 		left -= part_bytes;
 	}
-	if (left >= 2 && at[0] == MAIN_DATA_SHORT)
-		return (*main_bytes = at[1]) == left - 2;
-	if (left >= 5 && at[0] == MAIN_DATA_LONG)
-		return (*main_bytes = u32(at + 1)) == left - 5;
+	if (left >= MAIN_SHORT_HEADER && at[0] == MAIN_DATA_SHORT)
+		return (*main_bytes = at[1]) == left - MAIN_SHORT_HEADER;
+	if (left >= MAIN_LONG_HEADER && at[0] == MAIN_DATA_LONG)
+		return (*main_bytes = u32(at + 1)) == left - MAIN_LONG_HEADER;
 	*main_bytes = 0;
 	return left == 0;
 }
@@ -92,47 +100,48 @@ static bool
 scan_record(struct scan *scan, const uint8_t *record, uint64_t start, uint64_t end)
 {
 	uint32_t length = u32(record);
-	const uint8_t *at = record + RECORD_HEADER, *key = at + 4;
+	const uint8_t *at = record + RECORD_HEADER, *key = at + BLOCK_FIXED_BYTES;
 	uint8_t other[KEY_BYTES];
 	uint32_t data_bytes, main_bytes = 0, kind = KIND_CHANGE;
 	bool has_other = false, sets_map;
 	struct cleared cleared;
 
-	if (length < RECORD_HEADER + BLOCK_HEADER + 2 || at[0] > MAX_BLOCK_ID ||
+	if (length < RECORD_HEADER + BLOCK_HEADER + MAIN_SHORT_HEADER || at[0] > MAX_BLOCK_ID ||
 		has_inconsistent_data_flag(at))
 		return false;
-	sets_map = record[17] == RMGR_HEAP2 && record[16] == HEAP2_VISIBLE && at[1] == MAP_FORK;
-	if (!sets_map && at[1] & ~HAS_DATA)
+	sets_map = record[XL_RMID_AT] == RMGR_HEAP2 && record[XL_INFO_AT] == HEAP2_VISIBLE &&
+			   at[BLOCK_FLAGS_AT] == MAP_FORK;
+	if (!sets_map && at[BLOCK_FLAGS_AT] & ~HAS_DATA)
 	{
-		if ((at[1] & ~HAS_DATA) != WILL_INIT)
+		if ((at[BLOCK_FLAGS_AT] & ~HAS_DATA) != WILL_INIT)
 			return false;
 		kind = KIND_BASE;
 	}
-	data_bytes = u16(at + 2);
+	data_bytes = u16(at + BLOCK_LENGTH_AT);
 	at += BLOCK_HEADER;
 	/* The headers end where only data is left: a generic record has no main data. */
 	if ((size_t) (at - record) + data_bytes < length && at[0] <= MAX_BLOCK_ID &&
 		!is_cleared_map(record, at))
 	{
-		const uint8_t flags = at[1] & ~HAS_DATA;
+		const uint8_t flags = at[BLOCK_FLAGS_AT] & ~HAS_DATA;
 		const int header_bytes = flags ? NEXT_BLOCK_HEADER : BLOCK_HEADER;
 
-		if (record + length - at < header_bytes + 2 || (flags != SAME_RELATION && flags) ||
-			has_inconsistent_data_flag(at))
+		if (record + length - at < header_bytes + MAIN_SHORT_HEADER ||
+			(flags != SAME_RELATION && flags) || has_inconsistent_data_flag(at))
 			return false;
 		has_other = true;
-		data_bytes += u16(at + 2);
-		memcpy(other, flags ? key : at + 4, KEY_BYTES);
+		data_bytes += u16(at + BLOCK_LENGTH_AT);
+		memcpy(other, flags ? key : at + BLOCK_FIXED_BYTES, KEY_BYTES);
 		if (flags)
-			memcpy(other + 12, at + 4, 4);
+			memcpy(other + LOCATOR_BYTES, at + BLOCK_FIXED_BYTES, sizeof(uint32_t));
 		at += header_bytes;
 	}
 	while ((size_t) (at - record) + data_bytes < length && is_cleared_map(record, at))
 		at += NEXT_BLOCK_HEADER;
 	if (!ends_headers(record, at, data_bytes, &main_bytes))
 		return false;
-	if (!clears_visibility(record[17], record[16], record + length - main_bytes, main_bytes,
-						   has_other, &cleared))
+	if (!clears_visibility(record[XL_RMID_AT], record[XL_INFO_AT], record + length - main_bytes,
+						   main_bytes, has_other, &cleared))
 		return false;
 	if (cleared.bits[1])
 		add_cleared(scan, other, start, end, cleared.bits[1]);
@@ -151,19 +160,21 @@ scan_record(struct scan *scan, const uint8_t *record, uint64_t start, uint64_t e
 static bool
 scan_image(struct scan *scan, const uint8_t *record, uint64_t start, uint64_t end)
 {
-	enum { IMAGE_HEADER = 5, HAS_HOLE = 0x01, APPLY = 0x02 };
+	enum { HAS_HOLE = 0x01, APPLY = 0x02 };
 	enum { HEADERS = RECORD_HEADER + BLOCK_HEADER + IMAGE_HEADER };
-	const uint8_t *block = record + RECORD_HEADER, *image = block + 4;
+	const uint8_t *block = record + RECORD_HEADER, *image = block + BLOCK_FIXED_BYTES;
 	uint16_t image_bytes, hole_at;
 
-	if (u32(record) <= HEADERS || block[0] || block[1] != (HAS_IMAGE | MAIN_FORK) || u16(block + 2))
+	if (u32(record) <= HEADERS || block[0] || block[BLOCK_FLAGS_AT] != (HAS_IMAGE | MAIN_FORK) ||
+		u16(block + BLOCK_LENGTH_AT))
 		return false;
 	image_bytes = u16(image);
-	hole_at = u16(image + 2);
+	hole_at = u16(image + IMAGE_HOLE_AT);
 	if (u32(record) != (uint32_t) HEADERS + image_bytes ||
-		!(image[4] == APPLY ? image_bytes == PAGE_BYTES && !hole_at
-							: image[4] == (APPLY | HAS_HOLE) && image_bytes < PAGE_BYTES &&
-								  hole_at && hole_at <= image_bytes))
+		!(image[IMAGE_INFO_AT] == APPLY
+			  ? image_bytes == PAGE_BYTES && !hole_at
+			  : image[IMAGE_INFO_AT] == (APPLY | HAS_HOLE) && image_bytes < PAGE_BYTES && hole_at &&
+					hole_at <= image_bytes))
 		return false;
 	add_block(scan,
 			  (struct scanned_page){page_id_of(image + IMAGE_HEADER, MAIN_FORK), KIND_BASE, end},
@@ -185,7 +196,7 @@ lists_no_relations(const uint8_t *record)
 static bool
 scan_creation(struct scan *scan, const uint8_t *record, uint64_t end)
 {
-	enum { FORK_AT = 12 };
+	enum { FORK_AT = LOCATOR_BYTES };
 	const uint8_t *data = blockless_data(record, KEY_BYTES);
 	struct scanned_page created = {.end = end};
 
@@ -225,9 +236,9 @@ boreal_scan(const uint8_t *kinds, const uint8_t *data, size_t length, struct sca
 			break;
 		}
 		record = whole_record(here, available, scan->at, scan->timeline, scan->crossing, &occupied);
-		if (!record || u64(record + 8) != scan->previous)
+		if (!record || u64(record + XL_PREV_AT) != scan->previous)
 			break;
-		kind = kinds[record[17] << 4 | record[16] >> 4];
+		kind = kinds[record[XL_RMID_AT] << 4 | record[XL_INFO_AT] >> 4];
 		end = scan->at + occupied;
 		if (kind == PARSE || !intact(record) || (kind == PASS && !blockless_data(record, 0)) ||
 			(kind == CREATES && !scan_creation(scan, record, end)) ||

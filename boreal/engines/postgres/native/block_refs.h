@@ -75,6 +75,8 @@ add_reference(struct scan *scan, struct scanned_page page, uint64_t start, uint3
 {
 	uint32_t slot = hash_of(&page.name, page.name.block) % SLOTS;
 
+	CHECK_INVARIANT(scan->pages < MAX_PAGES && scan->references < MAX_REFERENCES,
+					"a batch has room for all references of a record");
 	for (; scan->slot[slot]; slot = (slot + 1) % SLOTS)
 	{
 		const struct page_id *there = &scan->page[scan->slot[slot] - 1].name;

@@ -2,6 +2,14 @@
  * Collects the redo chains of a batch of pages from all layers (storage_node/index/chains.py).
  *
  * The layers are searched newest first, and the search for a page ends at its newest base.
+ *
+ * layer_file.py has the format of a layer file, and table.h names its offsets.
+ *
+ * Invariants: a block is searched only after its CRC was verified, and a damaged one fails the
+ * whole search. A chain is never returned with a gap.
+ *
+ * `SealedLayer.entries` is the reference, and test_batch.py compares the pages that the two lead
+ * to.
  */
 #include <stdlib.h>
 #include <unistd.h>
@@ -98,8 +106,10 @@ keys_up_to(const uint8_t *keys, uint32_t count, const uint8_t *key)
 static bool
 read_block(struct search *search, const struct sealed *layer, uint32_t number)
 {
-	const uint8_t *offset = layer->index + (size_t) layer->blocks * PAGE_KEY + 4 * (size_t) number;
-	const uint32_t end = number + 1 < layer->blocks ? u32(offset + 4) : layer->data_bytes;
+	const uint8_t *offset =
+		layer->index + (size_t) layer->blocks * PAGE_KEY + BLOCK_OFFSET_BYTES * (size_t) number;
+	const uint32_t end =
+		number + 1 < layer->blocks ? u32(offset + BLOCK_OFFSET_BYTES) : layer->data_bytes;
 	const size_t size = end - u32(offset);
 
 	free(search->block);
@@ -111,22 +121,22 @@ read_block(struct search *search, const struct sealed *layer, uint32_t number)
 	return size > BLOCK_HEAD &&
 		   pread(layer->file, search->block, size, (off_t) layer->data_at + u32(offset)) ==
 			   (ssize_t) size &&
-		   crc_of(search->block + 4, size - 4) == u32(search->block);
+		   crc_of(search->block + BLOCK_COUNT_AT, size - BLOCK_COUNT_AT) == u32(search->block);
 }
 
 static void
 search_block(struct search *search, uint32_t place)
 {
-	const uint32_t count = u32(search->block + 4);
+	const uint32_t count = u32(search->block + BLOCK_COUNT_AT);
 	const uint8_t *key = search->page[place].key, *keys = search->block + BLOCK_HEAD;
-	const uint8_t *ends = keys + count * PAGE_KEY, *entries = ends + 4 * count;
+	const uint8_t *ends = keys + count * PAGE_KEY, *entries = ends + END_BYTES * count;
 	uint32_t at = keys_up_to(keys, count, key), first;
 
 	if (!at-- || memcmp(keys + at * PAGE_KEY, key, PAGE_KEY))
 		return;
-	first = at ? u32(ends + 4 * (at - 1)) : 0;
-	for (size_t end = u32(ends + 4 * at); end > first; end--)
-		if (!offer(search, place, u64(entries + 8 * (end - 1))))
+	first = at ? u32(ends + END_BYTES * (at - 1)) : 0;
+	for (size_t end = u32(ends + END_BYTES * at); end > first; end--)
+		if (!offer(search, place, u64(entries + ENTRY_BYTES * (end - 1))))
 			break;
 }
 
@@ -134,7 +144,7 @@ search_block(struct search *search, uint32_t place)
 static bool
 search_layer(struct search *search, const struct sealed *layer)
 {
-	const uint8_t *filter = layer->index + (size_t) layer->blocks * (PAGE_KEY + 4);
+	const uint8_t *filter = layer->index + (size_t) layer->blocks * (PAGE_KEY + BLOCK_OFFSET_BYTES);
 	uint32_t loaded = 0; /* the block's number + 1 */
 
 	if (layer->begin >= search->query->until || layer->end <= search->since)
@@ -178,7 +188,7 @@ static bool
 lay_out(struct search *search, struct query *query)
 {
 	if (search->count > UINT32_MAX ||
-		(search->count && !(query->entries = malloc(8 * search->count))))
+		(search->count && !(query->entries = malloc(ENTRY_BYTES * search->count))))
 		return false;
 	query->bounds[0] = 0;
 	for (uint32_t place = 0; place < query->count; place++)

@@ -1,4 +1,15 @@
-/* Sorts a table's pages and serializes them as a layer file (storage_node/index/layer_file.py). */
+/*
+ * Sorts a table's pages and serializes them as the blocks and the index of a layer file.
+ * storage_node/index/layer_file.py has the format, adds the head, and writes the file.
+ *
+ * Invariants:
+ * - Keys ascend strictly, because readers bisect them.
+ * - The filter has a power of two of bits, and every page's bit is set.
+ * - The blocks hold all of the table's entries, and so fill exactly the buffer that Python has
+ *   sized.
+ *
+ * test_page_table.py compares the file, byte for byte, with one that it builds in Python.
+ */
 #include "table.h"
 
 static inline void
@@ -54,13 +65,14 @@ put_entries(const struct table *table, const struct listed *page, uint8_t *into)
 
 	for (uint32_t at = page->last; at; at = table->link[at].before)
 		if (begins_entry(table, at))
-			memcpy(into + 8 * count++, &table->link[at].entry, 8);
-	for (uint8_t *low = into, *high = into + 8 * count; low + 8 < high; low += 8)
+			memcpy(into + ENTRY_BYTES * count++, &table->link[at].entry, ENTRY_BYTES);
+	for (uint8_t *low = into, *high = into + ENTRY_BYTES * count; low + ENTRY_BYTES < high;
+		 low += ENTRY_BYTES)
 	{
-		const uint64_t entry = u64(high -= 8);
+		const uint64_t entry = u64(high -= ENTRY_BYTES);
 
-		memcpy(high, low, 8);
-		memcpy(low, &entry, 8);
+		memcpy(high, low, ENTRY_BYTES);
+		memcpy(low, &entry, ENTRY_BYTES);
 	}
 	return count;
 }
@@ -70,18 +82,18 @@ static size_t
 put_block(const struct table *table, const struct listed *page, size_t count, uint8_t *block)
 {
 	uint8_t *keys = block + BLOCK_HEAD, *ends = keys + count * PAGE_KEY,
-			*entries = ends + 4 * count;
+			*entries = ends + END_BYTES * count;
 	size_t so_far = 0, size;
 
 	for (size_t at = 0; at < count; at++)
 	{
 		memcpy(keys + at * PAGE_KEY, page[at].key, PAGE_KEY);
-		so_far += put_entries(table, &page[at], entries + 8 * so_far);
-		put_u32(ends + 4 * at, so_far);
+		so_far += put_entries(table, &page[at], entries + ENTRY_BYTES * so_far);
+		put_u32(ends + END_BYTES * at, so_far);
 	}
-	size = (size_t) (entries - block) + 8 * so_far;
-	put_u32(block + 4, count);
-	put_u32(block, crc_of(block + 4, size - 4));
+	size = (size_t) (entries - block) + ENTRY_BYTES * so_far;
+	put_u32(block + BLOCK_COUNT_AT, count);
+	put_u32(block, crc_of(block + BLOCK_COUNT_AT, size - BLOCK_COUNT_AT));
 	return size;
 }
 
@@ -91,18 +103,27 @@ boreal_table_lay_out(const struct table *table, const struct listed *listed, siz
 					 uint8_t *blocks, uint8_t *index, size_t index_bytes)
 {
 	const size_t count = (pages + PAGES_PER_BLOCK - 1) / PAGES_PER_BLOCK;
-	uint8_t *offsets = index + count * PAGE_KEY, *filter = offsets + 4 * count;
+	uint8_t *offsets = index + count * PAGE_KEY, *filter = offsets + BLOCK_OFFSET_BYTES * count;
 	const size_t mask = 8 * (index_bytes - (size_t) (filter - index)) - 1;
+	const size_t blocks_bytes =
+		count * BLOCK_HEAD + pages * (PAGE_KEY + END_BYTES) + (size_t) table->entries * ENTRY_BYTES;
+	size_t offset = 0;
 
-	for (size_t number = 0, offset = 0; number < count; number++)
+	CHECK_INVARIANT(filter < index + index_bytes && !(mask & (mask + 1)),
+					"a layer's filter has a power of two of bits");
+	for (size_t at = 1; at < pages; at++)
+		CHECK_INVARIANT(memcmp(listed[at - 1].key, listed[at].key, PAGE_KEY) < 0,
+						"a layer's keys ascend");
+	for (size_t number = 0; number < count; number++)
 	{
 		const size_t first = number * PAGES_PER_BLOCK, left = pages - first;
 
 		memcpy(index + number * PAGE_KEY, listed[first].key, PAGE_KEY);
-		put_u32(offsets + 4 * number, offset);
+		put_u32(offsets + BLOCK_OFFSET_BYTES * number, offset);
 		offset += put_block(table, listed + first, left < PAGES_PER_BLOCK ? left : PAGES_PER_BLOCK,
 							blocks + offset);
 	}
+	CHECK_INVARIANT(offset == blocks_bytes, "a layer has all entries of its table");
 	for (size_t at = 0; at < pages; at++)
 	{
 		const size_t bit = crc_of(listed[at].key, PAGE_KEY) & mask;

@@ -1,3 +1,11 @@
+/*
+ * Reassembles and verifies WAL records, and computes CRC-32C. log.h has the format.
+ *
+ * Invariant: no input causes an access outside the given buffers. A record that is damaged or
+ * incomplete gives NULL or false, and is left to Python's decoder.
+ *
+ * wal/stream.py is the reference, and test_block_refs.py compares the two.
+ */
 #include "log.h"
 
 enum { CONTINUES = 0x0001, REMOVABLE = 0x0004 }; /* of a page's flags */
@@ -111,9 +119,9 @@ bool
 ordinary_page(const uint8_t *header, uint64_t at, uint32_t timeline, uint32_t remaining)
 {
 	return at % WAL_SEGMENT_BYTES && has_page_magic(header) &&
-		   (u16(header + 2) & ~REMOVABLE) == (remaining ? CONTINUES : 0) &&
-		   (!timeline || u32(header + 4) == timeline) && u64(header + 8) == at &&
-		   u32(header + 16) == remaining;
+		   (u16(header + XLP_INFO_AT) & ~REMOVABLE) == (remaining ? CONTINUES : 0) &&
+		   (!timeline || u32(header + XLP_TLI_AT) == timeline) &&
+		   u64(header + XLP_PAGEADDR_AT) == at && u32(header + XLP_REM_LEN_AT) == remaining;
 }
 
 const uint8_t *
@@ -163,20 +171,20 @@ flags_at(uint8_t rmgr, uint8_t operation)
 		switch (operation)
 		{
 			case HEAP_INSERT:
-				return 2;
+				return XLH_INSERT_FLAGS_AT;
 			case HEAP_DELETE:
 			case HEAP_UPDATE:
 			case HEAP_HOT_UPDATE:
 			case HEAP_LOCK:
-				return 7;
+				return XLH_FLAGS_AT;
 		}
 	if (rmgr == RMGR_HEAP2)
 		switch (operation)
 		{
 			case HEAP2_MULTI_INSERT:
-				return 0;
+				return XLH_MULTI_INSERT_FLAGS_AT;
 			case HEAP2_LOCK_UPDATED:
-				return 7;
+				return XLH_FLAGS_AT;
 		}
 	return -1;
 }

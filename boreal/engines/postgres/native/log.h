@@ -1,4 +1,18 @@
-/* WAL framing and CRC-32C. Layouts: access/xlog_internal.h, access/xlogrecord.h. */
+/*
+ * WAL framing and CRC-32C. The format is PostgreSQL's (access/xlog_internal.h,
+ * access/xlogrecord.h), and MySQL's volumes use it too. Integers are little-endian.
+ *
+ * The WAL is cut into segments of WAL_SEGMENT_BYTES, and those into pages of PAGE_BYTES. Each page
+ * begins with a header, which is longer in a segment's first page. A record begins at a multiple of
+ * 8, and may continue after the next page's header. Its parts are, in this order:
+ *
+ *   record header      RECORD_HEADER bytes; the CRC covers the rest, then the header up to CRC_AT
+ *   block headers      each: id, flags and data length; an image header if HAS_IMAGE; the relation
+ *                      unless SAME_RELATION; the block number
+ *   other headers      ORIGIN and TOPLEVEL_XID, which redo ignores
+ *   main data header   MAIN_DATA_SHORT or MAIN_DATA_LONG, and the length
+ *   data               each block's image and data, then the main data
+ */
 #ifndef BOREAL_LOG_H
 #define BOREAL_LOG_H
 
@@ -6,6 +20,8 @@
 #include <stddef.h>
 #include <stdint.h>
 #include <string.h>
+
+#include "invariant.h"
 
 #define EXPORT __attribute__((visibility("default")))
 
@@ -15,7 +31,6 @@ enum {
 	XLOG_PAGE_MAGIC = 0xD113, /* PostgreSQL 16's, which MySQL's WAL has too */
 	WAL_PAGE_HEADER = 24,
 	RECORD_HEADER = 24,
-	CRC_AT = 20,
 	KEY_BYTES = 16, /* a page as records name it: tablespace, database, relation, block */
 	BLOCK_HEADER = 4 + KEY_BYTES, /* one that names its relation */
 	MAX_BLOCK_ID = 32,
@@ -31,6 +46,27 @@ enum {
 	/* Of records that cross pages; longer ones are left to Python. InnoDB's BLOBs need 90 KiB. */
 	LONGEST_CROSSING = 16 * PAGE_BYTES,
 };
+
+/* Offsets in a page's header (XLogPageHeaderData), which begins with the magic. */
+enum { XLP_INFO_AT = 2, XLP_TLI_AT = 4, XLP_PAGEADDR_AT = 8, XLP_REM_LEN_AT = 16 };
+
+/* Offsets in a record's header (XLogRecord), which begins with the record's length. */
+enum { XL_XID_AT = 4, XL_PREV_AT = 8, XL_INFO_AT = 16, XL_RMID_AT = 17, CRC_AT = 20 };
+
+/* XLogRecordBlockHeader, which begins with the id, and XLogRecordBlockImageHeader. */
+enum { BLOCK_FLAGS_AT = 1, BLOCK_LENGTH_AT = 2, BLOCK_FIXED_BYTES = 4 };
+enum { IMAGE_HOLE_AT = 2, IMAGE_INFO_AT = 4, IMAGE_HEADER = 5 };
+
+/* RelFileLocator, which begins with the tablespace. */
+enum { LOCATOR_DATABASE_AT = 4, LOCATOR_RELATION_AT = 8, LOCATOR_BYTES = 12 };
+
+/* The sizes of the other headers, each with its id. */
+enum { ORIGIN_HEADER = 3, TOPLEVEL_XID_HEADER = 5, MAIN_SHORT_HEADER = 2, MAIN_LONG_HEADER = 5 };
+
+_Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "stored integers are read in place");
+_Static_assert(CRC_AT + sizeof(uint32_t) == RECORD_HEADER, "the CRC ends a record's header");
+_Static_assert(BLOCK_FIXED_BYTES + LOCATOR_BYTES + sizeof(uint32_t) == BLOCK_HEADER,
+			   "the parts of a block header");
 
 /* The low bits of an index entry: EntryKind in boreal/engines/interface.py. */
 enum { KIND_CHANGE, KIND_BASE, KIND_UNKNOWN, KIND_MAP_CLEAR, KIND_MASK = 7 };
@@ -53,6 +89,11 @@ enum {
 	HEAP2_MULTI_INSERT = 0x50,
 	HEAP2_LOCK_UPDATED = 0x60,
 };
+
+/* Offsets in the main data of heap records (access/heapam_xlog.h). */
+enum { XLH_INSERT_FLAGS_AT = 2, XLH_INSERT_BYTES = 3, XLH_MULTI_INSERT_FLAGS_AT = 0 };
+/* xl_heap_delete, xl_heap_update and both lock records begin with xmax, and then have these. */
+enum { XLH_OFFNUM_AT = 4, XLH_INFOBITS_AT = 6, XLH_FLAGS_AT = 7, XLH_COMMON_BYTES = 8 };
 
 /* Bits of the visibility map (access/visibilitymapdefs.h). */
 enum { ALL_VISIBLE = 0x01, ALL_FROZEN = 0x02, MAP_BITS = ALL_VISIBLE | ALL_FROZEN };

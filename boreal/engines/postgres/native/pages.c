@@ -1,10 +1,16 @@
 /*
  * Encodes and decodes runs of stored pages (storage_node/index/image_format.py has the format).
  * The caller passes in LZ4's functions, so the build needs neither its headers nor its library.
+ *
+ * Invariants:
+ * - No content is longer than a page, and a record's length fits its 2 bytes.
+ * - A page is decoded only if the CRC of its key and value is right. A damaged one is skipped.
+ *
+ * `ImageFormat.decode` is the reference, and test_stored_run.py compares the two.
  */
 #include "pages.h"
 
-enum { CRC_BYTES = 4, VALUE_HEAD = CRC_BYTES + 1 };
+enum { CRC_BYTES = 4, KIND_AT = CRC_BYTES, VALUE_HEAD = KIND_AT + 1 };
 enum { RAW = 0, LZ4 = 1, NOTE = 2 };
 
 static uint32_t
@@ -23,16 +29,17 @@ encode(lz4_compressor compress, int acceleration, const uint8_t *key, size_t key
 {
 	uint8_t *const payload = value + VALUE_HEAD;
 	const bool page = length == page_bytes;
-	const int compressed =
-		page && compress ? compress(content, payload, (int) length, (int) length - 1, acceleration)
-						 : 0;
+	int compressed = 0;
 	uint32_t crc;
 
+	CHECK_INVARIANT(length <= page_bytes, "no content is longer than a page");
+	if (page && compress)
+		compressed = compress(content, payload, (int) length, (int) length - 1, acceleration);
 	if (compressed > 0)
 		length = (size_t) compressed;
 	else
 		memcpy(payload, content, length);
-	value[CRC_BYTES] = compressed > 0 ? LZ4 : page ? RAW : compress ? NOTE : LZ4;
+	value[KIND_AT] = compressed > 0 ? LZ4 : page ? RAW : compress ? NOTE : LZ4;
 	crc = checksum(key, key_bytes, value, VALUE_HEAD + length);
 	memcpy(value, &crc, CRC_BYTES);
 	return VALUE_HEAD + length;
@@ -53,6 +60,8 @@ boreal_encode_pages(lz4_compressor compress, size_t rows, const uint8_t *key, si
 	const size_t head = RECORD_LENGTH_BYTES + key_bytes;
 	int acceleration = 1;
 
+	CHECK_INVARIANT(head + VALUE_HEAD + page_bytes <= UINT16_MAX,
+					"a page record's length fits its field");
 	for (size_t row = 0; row < rows; row++, key += key_bytes)
 	{
 		const uint16_t length =
@@ -90,12 +99,12 @@ decode_page(lz4_function decompress, const uint8_t *key, size_t key_bytes, const
 	if (length < VALUE_HEAD || checksum(key, key_bytes, value, length) != u32(value))
 		return false;
 	length -= VALUE_HEAD;
-	if (value[CRC_BYTES] == RAW && length == page_bytes)
+	if (value[KIND_AT] == RAW && length == page_bytes)
 	{
 		memcpy(page, payload, page_bytes);
 		return true;
 	}
-	if (value[CRC_BYTES] != LZ4)
+	if (value[KIND_AT] != LZ4)
 		return false;
 	if (decompress(payload, page, (int) length, (int) page_bytes) == (int) page_bytes)
 		return true;

@@ -43,4 +43,16 @@ log_at(const struct run *run, uint64_t lsn)
  */
 typedef size_t redo_function(uint8_t *page, struct run *run, const uint64_t *entries, size_t count);
 
+/* Call an engine's redo, and check its result before the page is served or stored. */
+static inline size_t
+call_redo(redo_function *redo, uint8_t *page, struct run *run, const uint64_t *entries,
+		  size_t count)
+{
+	const size_t done = redo(page, run, entries, count);
+
+	CHECK_INVARIANT(done <= count, "redo applies only the records that it is given");
+	CHECK_INVARIANT(!done || run->end <= run->until, "a page has no record that ends past its LSN");
+	return done;
+}
+
 #endif

@@ -3,6 +3,12 @@
  *
  * Capacity is reserved before any change, so the table stays consistent when memory runs out. Reads
  * change nothing, so any thread may read a table that is no longer written, without its lock.
+ *
+ * The table is in memory only, and layer.c turns it into a file. storage_node/index/entries.py has
+ * the format of keys and entries. Invariants: no key occurs twice, and `entries` is the number of
+ * entries in all lists, by which Python sizes the file.
+ *
+ * It has no Python twin. test_page_table.py compares it with a dict.
  */
 #include <stdlib.h>
 
@@ -145,6 +151,8 @@ add(struct table *table, uint32_t place, uint64_t entry, uint32_t cleared)
 {
 	struct listed *page = &table->page[place];
 
+	CHECK_INVARIANT(table->links < table->link_capacity && table->hots < table->hot_capacity,
+					"capacity is reserved before an entry is added");
 	if (page->newest != entry)
 	{
 		table->entries++;
@@ -181,16 +189,19 @@ add_scanned(struct table *table, const struct scan *scan)
 		const struct page_id *name = &scan->page[number].name;
 		uint8_t key[PAGE_KEY];
 
-		put_big_endian(key, name->tablespace);
-		put_big_endian(key + 4, name->database);
-		put_big_endian(key + 8, name->relation);
-		key[12] = (uint8_t) name->fork;
+		put_big_endian(key + KEY_TABLESPACE_AT, name->tablespace);
+		put_big_endian(key + KEY_DATABASE_AT, name->database);
+		put_big_endian(key + KEY_RELATION_AT, name->relation);
+		key[KEY_FORK_AT] = (uint8_t) name->fork;
 		put_big_endian(key + KEY_BLOCK_AT, name->block);
 		places[number] = place_of(table, key);
 	}
 	for (const struct reference *reference = scan->reference;
 		 reference < scan->reference + scan->references; reference++)
+	{
+		CHECK_INVARIANT(reference->page < scan->pages, "a reference names a page of its batch");
 		add(table, places[reference->page], reference->entry, reference->cleared);
+	}
 }
 
 /* Add a scanned batch. False: out of memory. */

@@ -6,9 +6,21 @@
 
 #include "log.h"
 
-enum { PAGE_KEY = 17, KEY_BLOCK_AT = 13 };	   /* storage_node/index/entries.py */
-enum { PAGES_PER_BLOCK = 64, BLOCK_HEAD = 8 }; /* storage_node/index/layer_file.py */
-enum { EXTENT_BLOCKS = 256 };				   /* storage_node/index/last_written.py */
+/* A page's key, whose integers are big-endian (storage_node/index/entries.py). */
+enum {
+	KEY_TABLESPACE_AT = 0,
+	KEY_DATABASE_AT = 4,
+	KEY_RELATION_AT = 8,
+	KEY_FORK_AT = 12,
+	KEY_BLOCK_AT = 13,
+	PAGE_KEY = 17,
+};
+
+/* A layer file (storage_node/index/layer_file.py). A block's head is its CRC and its page count. */
+enum { PAGES_PER_BLOCK = 64, BLOCK_COUNT_AT = 4, BLOCK_HEAD = 8 };
+enum { ENTRY_BYTES = 8, END_BYTES = 4, BLOCK_OFFSET_BYTES = 4 };
+
+enum { EXTENT_BLOCKS = 256 }; /* storage_node/index/last_written.py */
 
 struct listed
 {

@@ -1,4 +1,12 @@
-/* Reads the records of one page's index entries from the WAL segment files. */
+/*
+ * Reads the records of one page's index entries from the WAL segment files.
+ *
+ * log.h has the format, and encrypted_file.c that of encrypted files. Invariant: a record is
+ * returned only whole and with a valid CRC. A short or failed read gives none, and Python then
+ * reads it.
+ *
+ * test_native_redo.py compares the resulting pages with those from Python's reader.
+ */
 #ifndef BOREAL_WINDOW_H
 #define BOREAL_WINDOW_H
 

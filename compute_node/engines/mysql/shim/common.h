@@ -18,6 +18,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "invariant.h"
 #include "items.h"
 #include "redo.h"
 

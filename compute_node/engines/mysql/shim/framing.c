@@ -1,3 +1,14 @@
+/*
+ * Frames the records of a MySQL volume's WAL. log.h has the format.
+ *
+ * Invariants:
+ * - A record begins at a multiple of 8, and links to the start of the one before it.
+ * - Each WAL page begins with a header that has its LSN, and what remains of a record that crosses
+ *   into it.
+ *
+ * `Framer` in items.py is the reference. test_mysql_shim_files.py has Python's decoder verify a WAL
+ * that both have written to.
+ */
 #include "framing.h"
 
 #include "log.h"
@@ -6,8 +17,7 @@ enum {
 	WAL_PAGE_BYTES = PAGE_BYTES,
 	XLP_FIRST_IS_CONTRECORD = 1,
 	XLP_LONG_HEADER = 2,
-	XLR_BLOCK_ID_DATA_LONG = 254,
-	XLR_BLOCK_ID_DATA_SHORT = 255,
+	RECORD_ALIGNMENT = 8,
 };
 
 struct page_header
@@ -28,6 +38,15 @@ struct record_header
 	uint8_t info, rmgr, padding[2];
 	uint32_t crc;
 };
+
+_Static_assert(offsetof(struct page_header, address) == XLP_PAGEADDR_AT &&
+				   offsetof(struct page_header, system_id) == WAL_PAGE_HEADER &&
+				   sizeof(struct page_header) == 40,
+			   "the layout of XLogLongPageHeaderData");
+_Static_assert(offsetof(struct record_header, rmgr) == XL_RMID_AT &&
+				   offsetof(struct record_header, crc) == CRC_AT &&
+				   sizeof(struct record_header) == RECORD_HEADER,
+			   "the layout of XLogRecord");
 
 static void
 append(struct framer *framer, const void *bytes, size_t length)
@@ -72,10 +91,10 @@ append_across_pages(struct framer *framer, const void *bytes, size_t length, uin
 void
 frame_record(struct framer *framer, uint8_t rmgr, const void *data, uint32_t length)
 {
-	static const uint8_t padding[8];
+	static const uint8_t padding[RECORD_ALIGNMENT];
 	const bool is_short = length <= UINT8_MAX;
-	const size_t prefix_length = is_short ? 2 : 5;
-	uint8_t prefix[5] = {is_short ? XLR_BLOCK_ID_DATA_SHORT : XLR_BLOCK_ID_DATA_LONG};
+	const size_t prefix_length = is_short ? MAIN_SHORT_HEADER : MAIN_LONG_HEADER;
+	uint8_t prefix[MAIN_LONG_HEADER] = {is_short ? MAIN_DATA_SHORT : MAIN_DATA_LONG};
 	struct record_header header = {
 		.length = sizeof header + prefix_length + length,
 		.previous = framer->previous,
@@ -83,6 +102,7 @@ frame_record(struct framer *framer, uint8_t rmgr, const void *data, uint32_t len
 	};
 	uint32_t remaining = header.length, crc;
 
+	CHECK_INVARIANT(framer->at % RECORD_ALIGNMENT == 0, "a record begins at a multiple of 8");
 	memcpy(prefix + 1, &length, sizeof length);
 	crc = crc32c(crc32c(~0u, prefix, prefix_length), data, length);
 	header.crc = ~crc32c(crc, (const uint8_t *) &header, offsetof(struct record_header, crc));

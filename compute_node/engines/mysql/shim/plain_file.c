@@ -1,3 +1,9 @@
+/*
+ * Logs writes to files that are not tablespaces, as ITEM_BYTES (items.h has the format).
+ *
+ * Invariant: bytes are logged before they are written locally, under the file's lock, so the WAL
+ * has a file's writes in their order. test_mysql_shim_files.py compares the volume with the files.
+ */
 #include "plain_file.h"
 
 #include "group_commit.h"
@@ -11,6 +17,8 @@ struct __attribute__((packed)) bytes_head
 	uint32_t file;
 	uint64_t offset;
 };
+
+_Static_assert(sizeof(struct bytes_head) == 12, "the fixed fields of ITEM_BYTES");
 
 static void
 log_bytes(const struct file *file, const uint8_t *bytes, size_t length, uint64_t offset)

@@ -1,3 +1,15 @@
+/*
+ * Turns writes to InnoDB's redo files into items. boreal/engines/mysql/redo_file.py has the format
+ * of those files, redo.h that of their records, and items.h that of the items.
+ *
+ * Invariants:
+ * - Each byte of redo is logged once and in order, although InnoDB rewrites its last block.
+ * - An item holds whole mini-transactions, all of whose records were parsed.
+ * - Redo that has a gap, or that storage could not parse, ends mysqld before it is logged.
+ *
+ * There is no twin in Python. test_mysql_shim_volume.py compares the pages that this redo gives
+ * with mysqld's files.
+ */
 #include "redo_capture.h"
 
 #include <inttypes.h>
@@ -5,13 +17,11 @@
 #include "pending_redo.h"
 #include "wal.h"
 
-enum {
-	LOG_BLOCK_BYTES = 512,
-	LOG_BLOCK_HEADER = 12,
-	LOG_BLOCK_DATA = 496,
-	FIRST_CHECKPOINT_AT = 512,
-	SECOND_CHECKPOINT_AT = 1536,
-};
+/* Offsets in a block's header, which begins with the block's number. */
+enum { LOG_BLOCK_HDR_DATA_LEN = 4, LOG_BLOCK_EPOCH_NO = 8 };
+
+/* The checkpoint blocks in a file's header, and the offset of the LSN in each. */
+enum { FIRST_CHECKPOINT_AT = 512, SECOND_CHECKPOINT_AT = 1536, LOG_CHECKPOINT_LSN = 8 };
 
 /* Guarded by the lock of pending redo. */
 static struct buffer unlogged; /* starts with a mini-transaction */
@@ -29,8 +39,10 @@ static void
 append_block(const uint8_t *block)
 {
 	/* Block numbers start at 1, and wrap around at 2^30 into the next epoch. */
-	const uint64_t number = big_endian(block, 4) & 0x7FFFFFFF, epoch = big_endian(block + 8, 4);
-	const uint64_t used = big_endian(block + 4, 2), known_sn = unlogged_sn + unlogged.length;
+	const uint64_t number = big_endian(block, 4) & 0x7FFFFFFF;
+	const uint64_t epoch = big_endian(block + LOG_BLOCK_EPOCH_NO, 4);
+	const uint64_t used = big_endian(block + LOG_BLOCK_HDR_DATA_LEN, 2);
+	const uint64_t known_sn = unlogged_sn + unlogged.length;
 	const uint64_t first_sn = (((epoch - 1) << 30) + number - 1) * LOG_BLOCK_DATA;
 	const uint64_t end_sn = first_sn + MIN(used - LOG_BLOCK_HEADER, LOG_BLOCK_DATA);
 
@@ -49,6 +61,8 @@ log_redo(size_t from, size_t to)
 {
 	const uint64_t sn = unlogged_sn + from;
 
+	CHECK_INVARIANT(from <= to && to <= parsed && parsed <= unlogged.length,
+					"only parsed redo is logged");
 	if (from == to)
 		return;
 	wal_log(WAL_REDO, ITEM_REDO, &sn, sizeof sn, unlogged.bytes + from, to - from);
@@ -92,7 +106,7 @@ log_whole_mini_transactions(void)
 static void
 capture_checkpoint(const uint8_t *block)
 {
-	const uint64_t lsn = big_endian(block + 8, 8);
+	const uint64_t lsn = big_endian(block + LOG_CHECKPOINT_LSN, 8);
 
 	if (lsn == 0) /* in the header of a new file */
 		return;

@@ -1,3 +1,9 @@
+/*
+ * Logs the flushed pages that redo does not explain, as ITEM_PAGE (items.h has the format).
+ *
+ * Invariant: after a flush, storage's page is the flushed one with its pending redo applied
+ * (pending_redo.h). test_mysql_shim_files.py compares the two.
+ */
 #include "tablespace.h"
 
 #include "local_file.h"
@@ -42,12 +48,15 @@ log_page(uint32_t space, uint32_t number, const uint8_t *flushed, uint8_t *page)
 		uint16_t zeros_start, zeros_end;
 	} head = {.space = space, .number = number};
 
+	_Static_assert(sizeof head == 12, "the fixed fields of ITEM_PAGE");
 	memcpy(page, flushed, BLOCK_BYTES);
 	pending_lock();
 	/* The item replaces all earlier redo of the page, also any that is newer than this write. */
 	if (!pending_apply(space, number, page))
 		die("page %u of tablespace %u does not fit its redo", number, space);
 	find_zeros(page, &head.zeros_start, &head.zeros_end);
+	CHECK_INVARIANT(head.zeros_start <= head.zeros_end && head.zeros_end <= BLOCK_BYTES,
+					"a run of zeros lies within its page");
 	memmove(page + head.zeros_start, page + head.zeros_end, BLOCK_BYTES - head.zeros_end);
 	wal_log(WAL_PAGE, ITEM_PAGE, &head, sizeof head, page,
 			BLOCK_BYTES - (head.zeros_end - head.zeros_start));

@@ -1,3 +1,16 @@
+/*
+ * Collects items into records, sends those to the agent, and waits for the VDL. items.h has the
+ * format of items, and framing.c that of records. The agent answers with each VDL as 8 bytes.
+ *
+ * Invariants:
+ * - Items are added only between `wal_begin` and `wal_end`, under `wal_lock`. So a record holds
+ *   whole items, in the order of the changes.
+ * - A thread waits only for WAL that is logged, and sends it first.
+ * - The VDL never decreases.
+ *
+ * items.py is the reference for items. test_mysql_shim_files.py and test_mysql_shim_volume.py
+ * compare the files that this WAL describes with the local ones.
+ */
 #include "wal.h"
 
 #include <poll.h>
@@ -29,6 +42,7 @@ static bool reading_vdl;
 static uint64_t vdl;
 
 static __thread uint64_t reply_position;
+static __thread bool is_logging; /* between wal_begin and wal_end */
 
 static _Noreturn void
 agent_gone(void)
@@ -66,6 +80,7 @@ wal_begin(enum wal_content content)
 	if (!wal_attached())
 		return;
 	pthread_mutex_lock(&wal_lock);
+	is_logging = true;
 	if (content == WAL_METADATA)
 		return;
 	if (items_content != content && items_content != WAL_METADATA)
@@ -83,8 +98,10 @@ wal_item(enum item_kind kind, const void *head, size_t head_length, const void *
 		uint32_t length;
 	} header = {kind, head_length + rest_length};
 
+	_Static_assert(sizeof header == ITEM_HEADER, "the layout of an item's header");
 	if (!wal_attached())
 		return;
+	CHECK_INVARIANT(is_logging, "an item is added under the WAL's lock");
 	buffer_append(&items, &header, sizeof header);
 	buffer_append(&items, head, head_length);
 	buffer_append(&items, rest, rest_length);
@@ -102,6 +119,7 @@ wal_end(void)
 	if (!timer_running)
 		eventfd_write(timer_wakeup, 1);
 	timer_running = logged_since_tick = true;
+	is_logging = false;
 	pthread_mutex_unlock(&wal_lock);
 }
 
@@ -188,6 +206,7 @@ wal_wait_durable(uint64_t position)
 		return;
 	began_ns = clock_ns(CLOCK_MONOTONIC);
 	pthread_mutex_lock(&wal_lock);
+	CHECK_INVARIANT(position <= framer.at, "a thread waits only for WAL that is logged");
 	send_records();
 	awaited_since_tick = true;
 	pthread_mutex_unlock(&wal_lock);

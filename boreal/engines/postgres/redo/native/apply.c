@@ -3,13 +3,15 @@
  *
  * A run ends before the first record that is unsupported, does not fit, or is malformed. Python
  * continues with that record and reports any error.
+ *
+ * redo.h has the formats, the invariants and the tests.
  */
 #include "redo.h"
 #include "run.h"
 #include "window.h"
 
 static enum outcome
-redo(uint8_t *page, struct change *change)
+dispatch(uint8_t *page, struct change *change)
 {
 	uint8_t operation = change->info & HEAP_OPERATION;
 	bool heap = change->rmgr == RMGR_HEAP || change->rmgr == RMGR_HEAP2;
@@ -36,6 +38,16 @@ redo(uint8_t *page, struct change *change)
 		default:
 			return insert_into_btree(page, change);
 	}
+}
+
+static enum outcome
+redo(uint8_t *page, struct change *change)
+{
+	const enum outcome outcome = dispatch(page, change);
+
+	CHECK_INVARIANT(outcome != CHANGED || has_valid_bounds(page),
+					"redo leaves a page with valid bounds");
+	return outcome;
 }
 
 /* One record, whose parts are given; the LSN is the caller's. */
@@ -85,12 +97,12 @@ change_page(const struct run *run, uint8_t *page, const uint8_t *record, const s
 	}
 	if (!block)
 		return false;
-	if (record[17] == RMGR_GIN && block->image_bytes)
+	if (record[XL_RMID_AT] == RMGR_GIN && block->image_bytes)
 		return false; /* it may be an after-image of an earlier release (dispatch.py) */
 	if (block->image_info & IMAGE_APPLY)
 	{
-		if (record[17] != RMGR_XLOG && record[17] != RMGR_HEAP && record[17] != RMGR_HEAP2 &&
-			record[17] != RMGR_BTREE)
+		if (record[XL_RMID_AT] != RMGR_XLOG && record[XL_RMID_AT] != RMGR_HEAP &&
+			record[XL_RMID_AT] != RMGR_HEAP2 && record[XL_RMID_AT] != RMGR_BTREE)
 			return false; /* some do more to it */
 		restore_image(page, block);
 		if (is_new(page))
@@ -103,9 +115,9 @@ change_page(const struct run *run, uint8_t *page, const uint8_t *record, const s
 			.main_bytes = parts->main_bytes,
 			.data = block->data,
 			.data_bytes = block->data_bytes,
-			.xid = u32(record + 4),
-			.rmgr = record[17],
-			.info = record[16] & INFO_MASK,
+			.xid = u32(record + XL_XID_AT),
+			.rmgr = record[XL_RMID_AT],
+			.info = record[XL_INFO_AT] & INFO_MASK,
 			.id = block->id,
 			.prunes_and_freezes = run->variant,
 			.blocks = {page_number(parts, 0), page_number(parts, 1)},
@@ -115,8 +127,8 @@ change_page(const struct run *run, uint8_t *page, const uint8_t *record, const s
 	}
 	if (outcome == CHANGED)
 	{
-		put32(page, (uint32_t) (end >> 32));
-		put32(page + 4, (uint32_t) end);
+		put32(page + LSN_HIGH_AT, (uint32_t) (end >> 32));
+		put32(page + LSN_LOW_AT, (uint32_t) end);
 	}
 	return outcome == CHANGED || outcome == UNCHANGED;
 }
@@ -127,8 +139,8 @@ clear_map(const struct run *run, uint8_t *page, const uint8_t *record, const str
 {
 	struct cleared cleared;
 
-	if ((record[17] != RMGR_HEAP && record[17] != RMGR_HEAP2) ||
-		!clears_visibility(record[17], record[16], parts->main, parts->main_bytes,
+	if ((record[XL_RMID_AT] != RMGR_HEAP && record[XL_RMID_AT] != RMGR_HEAP2) ||
+		!clears_visibility(record[XL_RMID_AT], record[XL_INFO_AT], parts->main, parts->main_bytes,
 						   block_of_id(parts, 1) != NULL, &cleared))
 		return false;
 	for (uint8_t id = 0; id < 2; id++)

@@ -1,6 +1,8 @@
 /*
  * Redo of the B-tree's insertions (btree_xlog_insert, nbtxlog.c). What else happens to such pages
  * is rarer, and Python's (boreal/engines/postgres/redo/btree.py).
+ *
+ * redo.h has the formats, the invariants and the tests.
  */
 #include "redo.h"
 

@@ -1,6 +1,8 @@
 /*
  * Redo of insertions into GIN's entry tree (ginRedoInsertEntry, ginxlog.c), of which a row causes
  * one for each of its keys. The other records are Python's (boreal/engines/postgres/redo/gin.py).
+ *
+ * redo.h has the formats, the invariants and the tests.
  */
 #include "redo.h"
 

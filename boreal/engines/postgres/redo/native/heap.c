@@ -3,6 +3,8 @@
  *
  * Bits to clear in the visibility map are not done here: they are another page's. TRUNCATE names no
  * page.
+ *
+ * redo.h has the formats, the invariants and the tests.
  */
 #include "redo.h"
 
@@ -22,6 +24,9 @@ enum {
 	PREFIX_FROM_OLD = 0x20,
 	SUFFIX_FROM_OLD = 0x40,
 };
+
+/* The rest of xl_heap_update. log.h has the offsets that several records share. */
+enum { XLH_NEW_XMAX_AT = 8, XLH_NEW_OFFNUM_AT = 12, XLH_UPDATE_BYTES = 14 };
 
 static void
 clear_page_visible(uint8_t *page)
@@ -52,9 +57,9 @@ insert(uint8_t *page, struct change *change)
 	const struct piece logged = {change->data, change->data_bytes};
 	uint8_t flags;
 
-	if (change->main_bytes < 3)
+	if (change->main_bytes < XLH_INSERT_BYTES)
 		return mismatch(change, "its main data is too short");
-	flags = change->main[2];
+	flags = change->main[XLH_INSERT_FLAGS_AT];
 	if (!add_tuple(change, page, u16(change->main), 0, &logged, 1))
 		return MISMATCH;
 	if (flags & ALL_VISIBLE_CLEARED)
@@ -73,21 +78,21 @@ delete_tuple(uint8_t *page, struct change *change)
 	uint8_t *tuple;
 	size_t length;
 
-	tuple = named_tuple(change, page, 4, 8, &length);
+	tuple = named_tuple(change, page, XLH_OFFNUM_AT, XLH_COMMON_BYTES, &length);
 	if (!tuple)
 		return MISMATCH;
-	xmax = main[7] & DELETE_IS_SUPER ? u32(tuple + XMAX_AT) : u32(main);
-	set_xmax(tuple, xmax, main[6]);
-	if (main[7] & DELETE_IS_SUPER)
+	xmax = main[XLH_FLAGS_AT] & DELETE_IS_SUPER ? u32(tuple + XMAX_AT) : u32(main);
+	set_xmax(tuple, xmax, main[XLH_INFOBITS_AT]);
+	if (main[XLH_FLAGS_AT] & DELETE_IS_SUPER)
 		put32(tuple + XMIN_AT, 0);
 	set_mask2_bit(tuple, HOT_UPDATED, false);
 	set_command(tuple);
-	if (main[7] & DELETE_IS_PARTITION_MOVE)
+	if (main[XLH_FLAGS_AT] & DELETE_IS_PARTITION_MOVE)
 		set_ctid(tuple, 0xFFFFFFFF, 0xFFFD); /* ItemPointerSetMovedPartitions */
 	else
-		set_ctid(tuple, (uint32_t) change->blocks[0], u16(main + 4));
+		set_ctid(tuple, (uint32_t) change->blocks[0], u16(main + XLH_OFFNUM_AT));
 	set_prunable(page, change->xid);
-	if (main[7] & ALL_VISIBLE_CLEARED)
+	if (main[XLH_FLAGS_AT] & ALL_VISIBLE_CLEARED)
 		clear_page_visible(page);
 	return CHANGED;
 }
@@ -97,16 +102,16 @@ static uint8_t *
 supersede(uint8_t *page, struct change *change, size_t *length)
 {
 	const uint8_t *main = change->main;
-	uint8_t *old = find_tuple(change, page, u16(main + 4), length);
+	uint8_t *old = find_tuple(change, page, u16(main + XLH_OFFNUM_AT), length);
 
 	if (!old)
 		return NULL;
-	set_xmax(old, u32(main), main[6]);
+	set_xmax(old, u32(main), main[XLH_INFOBITS_AT]);
 	set_mask2_bit(old, HOT_UPDATED, (change->info & HEAP_OPERATION) == HEAP_HOT_UPDATE);
 	set_command(old);
-	set_ctid(old, (uint32_t) change->blocks[0], u16(main + 12));
+	set_ctid(old, (uint32_t) change->blocks[0], u16(main + XLH_NEW_OFFNUM_AT));
 	set_prunable(page, change->xid);
-	if (main[7] & ALL_VISIBLE_CLEARED)
+	if (main[XLH_FLAGS_AT] & ALL_VISIBLE_CLEARED)
 		clear_page_visible(page);
 	return old;
 }
@@ -118,7 +123,7 @@ supersede(uint8_t *page, struct change *change, size_t *length)
 static bool
 complete(struct change *change, const uint8_t *old, size_t old_bytes, struct piece *pieces)
 {
-	uint8_t flags = change->main[7];
+	uint8_t flags = change->main[XLH_FLAGS_AT];
 	const uint8_t *at = change->data, *end = at + change->data_bytes;
 	size_t lengths = 2 * (size_t) (!!(flags & PREFIX_FROM_OLD) + !!(flags & SUFFIX_FROM_OLD));
 	size_t prefix = 0, suffix = 0, header, values;
@@ -163,7 +168,7 @@ update(uint8_t *page, struct change *change)
 	size_t old_bytes = 0, count = 1;
 	const uint8_t *old = NULL;
 
-	if (change->main_bytes < 14)
+	if (change->main_bytes < XLH_UPDATE_BYTES)
 		return mismatch(change, "its main data is too short");
 	if (change->id == 1 || change->blocks[1] < 0)
 	{
@@ -173,7 +178,7 @@ update(uint8_t *page, struct change *change)
 		if (change->id == 1)
 			return CHANGED;
 	}
-	if (main[7] & (PREFIX_FROM_OLD | SUFFIX_FROM_OLD))
+	if (main[XLH_FLAGS_AT] & (PREFIX_FROM_OLD | SUFFIX_FROM_OLD))
 	{
 		if (!old)
 			return mismatch(change, "the new tuple takes parts of an old one on another page");
@@ -181,9 +186,10 @@ update(uint8_t *page, struct change *change)
 			return MISMATCH;
 		count = 4;
 	}
-	if (!add_tuple(change, page, u16(main + 12), u32(main + 8), pieces, count))
+	if (!add_tuple(change, page, u16(main + XLH_NEW_OFFNUM_AT), u32(main + XLH_NEW_XMAX_AT), pieces,
+				   count))
 		return MISMATCH;
-	if (main[7] & NEW_ALL_VISIBLE_CLEARED)
+	if (main[XLH_FLAGS_AT] & NEW_ALL_VISIBLE_CLEARED)
 		clear_page_visible(page);
 	return CHANGED;
 }
@@ -194,7 +200,7 @@ confirm(uint8_t *page, struct change *change)
 	size_t length;
 	uint8_t *tuple;
 
-	tuple = named_tuple(change, page, 0, 2, &length);
+	tuple = named_tuple(change, page, 0, sizeof(uint16_t), &length);
 	if (!tuple)
 		return MISMATCH;
 	set_ctid(tuple, (uint32_t) change->blocks[0], u16(change->main));
@@ -217,15 +223,15 @@ lock(uint8_t *page, struct change *change)
 	size_t length;
 	uint8_t *tuple;
 
-	tuple = named_tuple(change, page, 4, 8, &length);
+	tuple = named_tuple(change, page, XLH_OFFNUM_AT, XLH_COMMON_BYTES, &length);
 	if (!tuple)
 		return MISMATCH;
-	set_xmax(tuple, u32(main), main[6]);
+	set_xmax(tuple, u32(main), main[XLH_INFOBITS_AT]);
 	if (is_locked_only(u16(tuple + INFOMASK_AT)))
 	{
 		/* No update is left: the tuple is the last of its chain. */
 		set_mask2_bit(tuple, HOT_UPDATED, false);
-		set_ctid(tuple, (uint32_t) change->blocks[0], u16(main + 4));
+		set_ctid(tuple, (uint32_t) change->blocks[0], u16(main + XLH_OFFNUM_AT));
 	}
 	set_command(tuple);
 	return CHANGED;
@@ -237,7 +243,7 @@ inplace(uint8_t *page, struct change *change)
 	size_t length;
 	uint8_t *tuple;
 
-	tuple = named_tuple(change, page, 0, 2, &length);
+	tuple = named_tuple(change, page, 0, sizeof(uint16_t), &length);
 	if (!tuple)
 		return MISMATCH;
 	if (tuple[HOFF_AT] > length || tuple[HOFF_AT] + change->data_bytes != length)

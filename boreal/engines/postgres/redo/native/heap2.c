@@ -2,11 +2,28 @@
  * Redo of the HEAP2 resource manager (heap2_redo, heapam.c; structs in access/heapam_xlog.h).
  *
  * REWRITE and NEW_CID name no page.
+ *
+ * redo.h has the formats, the invariants and the tests.
  */
 #include "redo.h"
 
 enum { ALL_VISIBLE_CLEARED = 0x01, ALL_FROZEN_SET = 0x20 };
-enum { PLAN = 12 }; /* the size of a freeze plan */
+
+/* A freeze plan, which begins with xmax. PLAN is its size. */
+enum {
+	PLAN_INFOMASK2_AT = 4,
+	PLAN_INFOMASK_AT = 6,
+	PLAN_FLAGS_AT = 8,
+	PLAN_TUPLES_AT = 10,
+	PLAN = 12
+};
+
+/* Offsets and sizes of the main data: version 16's records, then later ones', then common ones. */
+enum { PRUNE_REDIRECTED_AT = 4, PRUNE_DEAD_AT = 6, PRUNE_BYTES = 8 };
+enum { FREEZE_PLANS_AT = 4, FREEZE_BYTES = 6 };
+enum { PRUNE_FREEZE_FLAGS_AT = 1, PRUNE_FREEZE_BYTES = 2 };
+enum { VISIBLE_FLAGS_AT = 4, VISIBLE_BYTES = 5 };
+enum { MULTI_INSERT_TUPLES_AT = 2, MULTI_INSERT_NUMBERS_AT = 4 };
 
 /* Set the flags and lengths of line pointers that are named one after another. */
 static bool
@@ -47,7 +64,7 @@ freeze(uint8_t *page, struct change *change, const uint8_t *plan, size_t plans,
 	size_t length;
 
 	for (; plans--; plan += PLAN)
-		for (uint32_t tuples = u16(plan + 10); tuples--; number += 2)
+		for (uint32_t tuples = u16(plan + PLAN_TUPLES_AT); tuples--; number += 2)
 		{
 			uint8_t *tuple;
 
@@ -57,10 +74,10 @@ freeze(uint8_t *page, struct change *change, const uint8_t *plan, size_t plans,
 			if (!tuple)
 				return MISMATCH;
 			put32(tuple + XMAX_AT, u32(plan));
-			if (plan[8] & (FREEZE_XVAC | INVALID_XVAC))
-				put32(tuple + COMMAND_AT, plan[8] & INVALID_XVAC ? 0 : FROZEN_XID);
-			put16(tuple + INFOMASK2_AT, u16(plan + 4));
-			put16(tuple + INFOMASK_AT, u16(plan + 6));
+			if (plan[PLAN_FLAGS_AT] & (FREEZE_XVAC | INVALID_XVAC))
+				put32(tuple + COMMAND_AT, plan[PLAN_FLAGS_AT] & INVALID_XVAC ? 0 : FROZEN_XID);
+			put16(tuple + INFOMASK2_AT, u16(plan + PLAN_INFOMASK2_AT));
+			put16(tuple + INFOMASK_AT, u16(plan + PLAN_INFOMASK_AT));
 		}
 	return CHANGED;
 }
@@ -76,10 +93,10 @@ prune(uint8_t *page, struct change *change)
 	const uint8_t *numbers = change->data;
 	size_t redirected, dead, listed;
 
-	if (change->main_bytes < 8)
+	if (change->main_bytes < PRUNE_BYTES)
 		return mismatch(change, "its main data is too short");
-	redirected = u16(change->main + 4);
-	dead = u16(change->main + 6);
+	redirected = u16(change->main + PRUNE_REDIRECTED_AT);
+	dead = u16(change->main + PRUNE_DEAD_AT);
 	listed = 2 * redirected + dead;
 	if (listed > count)
 		return mismatch(change, "the record names %zu items, not %zu", count, listed);
@@ -108,9 +125,9 @@ freeze_page(uint8_t *page, struct change *change)
 {
 	size_t plans;
 
-	if (change->main_bytes < 6)
+	if (change->main_bytes < FREEZE_BYTES)
 		return mismatch(change, "its main data is too short");
-	plans = u16(change->main + 4);
+	plans = u16(change->main + FREEZE_PLANS_AT);
 	if (plans * PLAN > change->data_bytes)
 		return mismatch(change, "the record has fewer than %zu plans", plans);
 	return freeze(page, change, change->data, plans, change->data + plans * PLAN);
@@ -139,9 +156,9 @@ prune_and_freeze(uint8_t *page, struct change *change)
 	size_t at = 0;
 	uint8_t flags;
 
-	if (change->main_bytes < 2)
+	if (change->main_bytes < PRUNE_FREEZE_BYTES)
 		return mismatch(change, "its main data is too short");
-	flags = change->main[1];
+	flags = change->main[PRUNE_FREEZE_FLAGS_AT];
 	if ((flags & PLANS && !take_list(change, &at, 4, PLAN, &plans)) ||
 		(flags & REDIRECTED && !take_list(change, &at, 2, 4, &redirected)) ||
 		(flags & DEAD && !take_list(change, &at, 2, 2, &dead)) ||
@@ -178,12 +195,12 @@ visible(uint8_t *page, struct change *change)
 		page[FLAGS_AT] |= PAGE_ALL_VISIBLE;
 		return UNCHANGED;
 	}
-	if (change->main_bytes < 5 || change->blocks[1] < 0 ||
+	if (change->main_bytes < VISIBLE_BYTES || change->blocks[1] < 0 ||
 		change->blocks[1] / HEAPBLOCKS_PER_PAGE != change->blocks[0])
 		return mismatch(change, "the record does not name the heap page whose bits it sets");
 	if (is_new(page))
 		init_page(page);
-	bits = change->main[4] & MAP_BITS;
+	bits = change->main[VISIBLE_FLAGS_AT] & MAP_BITS;
 	byte = map_byte(page, (uint32_t) change->blocks[1], &shift);
 	if ((*byte >> shift & MAP_BITS) == bits)
 		return UNCHANGED;
@@ -202,10 +219,10 @@ multi_insert(uint8_t *page, struct change *change)
 	bool anew = change->info & HEAP_INIT_PAGE;
 	size_t at = 0, count;
 
-	if (change->main_bytes < 4)
+	if (change->main_bytes < MULTI_INSERT_NUMBERS_AT)
 		return mismatch(change, "its main data is too short");
-	count = u16(change->main + 2);
-	if (!anew && change->main_bytes < 4 + 2 * count)
+	count = u16(change->main + MULTI_INSERT_TUPLES_AT);
+	if (!anew && change->main_bytes < MULTI_INSERT_NUMBERS_AT + 2 * count)
 		return mismatch(change, "the record names fewer tuples than it says");
 	for (size_t number = 0; number < count; number++)
 	{
@@ -220,15 +237,16 @@ multi_insert(uint8_t *page, struct change *change)
 		if (at > change->data_bytes)
 			return mismatch(change, "the record ends within a tuple");
 		if (!add_tuple(change, page,
-					   anew ? (uint32_t) number + 1 : u16(change->main + 4 + 2 * number), 0,
-					   &logged, 1))
+					   anew ? (uint32_t) number + 1
+							: u16(change->main + MULTI_INSERT_NUMBERS_AT + 2 * number),
+					   0, &logged, 1))
 			return MISMATCH;
 	}
 	if (at != change->data_bytes)
 		return mismatch(change, "its tuples take %zu bytes, not %zu", at, change->data_bytes);
-	if (change->main[0] & ALL_VISIBLE_CLEARED)
+	if (change->main[XLH_MULTI_INSERT_FLAGS_AT] & ALL_VISIBLE_CLEARED)
 		page[FLAGS_AT] &= (uint8_t) ~PAGE_ALL_VISIBLE;
-	if (change->main[0] & ALL_FROZEN_SET)
+	if (change->main[XLH_MULTI_INSERT_FLAGS_AT] & ALL_FROZEN_SET)
 		page[FLAGS_AT] |= PAGE_ALL_VISIBLE;
 	return CHANGED;
 }
@@ -243,10 +261,10 @@ lock_updated(uint8_t *page, struct change *change)
 	size_t length;
 	uint8_t *tuple;
 
-	tuple = named_tuple(change, page, 4, 8, &length);
+	tuple = named_tuple(change, page, XLH_OFFNUM_AT, XLH_COMMON_BYTES, &length);
 	if (!tuple)
 		return MISMATCH;
-	set_xmax(tuple, u32(change->main), change->main[6]);
+	set_xmax(tuple, u32(change->main), change->main[XLH_INFOBITS_AT]);
 	return CHANGED;
 }
 

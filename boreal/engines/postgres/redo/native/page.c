@@ -1,4 +1,8 @@
-/* Line pointers and items, the same as PostgreSQL's to the byte (storage/page/bufpage.c). */
+/*
+ * Line pointers and items, the same as PostgreSQL's to the byte (storage/page/bufpage.c).
+ *
+ * redo.h has the formats, the invariants and the tests.
+ */
 #include <stdarg.h>
 #include <stdio.h>
 

@@ -1,4 +1,15 @@
-/* Declarations shared by the C redo. */
+/*
+ * Declarations shared by the C redo. The formats are PostgreSQL's: log.h has that of records, and
+ * the sections below name the offsets of pages and tuples. A page is a header, line pointers up to
+ * pd_lower, free space up to pd_upper, items up to pd_special, and the special area.
+ *
+ * Invariants of every file in this directory:
+ * - No record or page, however damaged, causes an access outside of them. It gives MISMATCH.
+ * - A page that was changed has valid bounds: pd_lower, pd_upper and pd_special ascend within it.
+ *
+ * These records have no redo in Python, so PostgreSQL is the reference. test_oracle.py compares the
+ * pages with its own, and test_native_redo.py damages records under AddressSanitizer.
+ */
 #ifndef BOREAL_REDO_H
 #define BOREAL_REDO_H
 
@@ -30,6 +41,8 @@ enum outcome mismatch(struct change *change, const char *why, ...)
 /* --- pages (storage/bufpage.h) --------------------------------------------------------------- */
 
 enum {
+	LSN_HIGH_AT = 0,
+	LSN_LOW_AT = 4,
 	FLAGS_AT = 10,
 	LOWER_AT = 12,
 	UPPER_AT = 14,
@@ -44,6 +57,8 @@ enum {
 	MAX_HEAP_TUPLES = 291,
 };
 enum { LP_UNUSED, LP_NORMAL, LP_REDIRECT, LP_DEAD };
+
+_Static_assert(PRUNE_XID_AT + sizeof(uint32_t) == PAGE_HEADER, "pd_prune_xid ends a page's header");
 
 static inline void
 put16(uint8_t *at, uint16_t value)
@@ -139,12 +154,16 @@ enum {
 	XMAX_AT = 4,
 	COMMAND_AT = 8,
 	CTID_AT = 12,
+	CTID_BLOCK_LOW_AT = 14,
+	CTID_NUMBER_AT = 16,
 	INFOMASK2_AT = 18,
 	INFOMASK_AT = 20,
 	HOFF_AT = 22,
 	MIN_TUPLE = 23,
 	LOGGED_HEADER = 5, /* xl_heap_header: t_infomask2, t_infomask, t_hoff, as they end the header */
 };
+
+_Static_assert(INFOMASK2_AT + LOGGED_HEADER == MIN_TUPLE, "xl_heap_header ends a tuple's header");
 
 /* The tuple of that number, and its length; NULL: that item is none. */
 uint8_t *find_tuple(struct change *change, uint8_t *page, uint32_t number, size_t *length);

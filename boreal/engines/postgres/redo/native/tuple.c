@@ -1,4 +1,8 @@
-/* Heap tuples on their page. */
+/*
+ * Heap tuples on their page.
+ *
+ * redo.h has the formats, the invariants and the tests.
+ */
 #include "redo.h"
 
 enum {
@@ -94,8 +98,8 @@ void
 set_ctid(uint8_t *tuple, uint32_t block, uint16_t number)
 {
 	put16(tuple + CTID_AT, (uint16_t) (block >> 16));
-	put16(tuple + CTID_AT + 2, (uint16_t) block);
-	put16(tuple + CTID_AT + 4, number);
+	put16(tuple + CTID_BLOCK_LOW_AT, (uint16_t) block);
+	put16(tuple + CTID_NUMBER_AT, number);
 }
 
 /* TransactionIdPrecedes: normal ids are compared on their circle. */
