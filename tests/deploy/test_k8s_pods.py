@@ -27,7 +27,7 @@ from tests.support.services import needs_root
 from tests.support.waiting import TIMEOUT_S, until
 
 # Only root can make files as the kubelet makes those of Secrets.
-pytestmark = [needs_root, pytest.mark.long, pytest.mark.timeout(900, func_only=True)]
+pytestmark = [needs_root, pytest.mark.timeout(900, func_only=True)]
 
 _CONNECT_TIMEOUT_S = 40
 """More than the endpoints let a connection wait for a writer."""
@@ -78,6 +78,7 @@ def test_pods_answer_all_their_probes(pods: PodsInDocker) -> None:
         assert all(pods.succeeds(pod, probe) for probe in pod.probes), pod.name
 
 
+@pytest.mark.long
 def test_nothing_outside_the_volumes_can_be_written(pods: PodsInDocker) -> None:
     for pod in {each.component: each for each in pods.pods}.values():
         assert pods.run(pod, "id", "-u") == "10001"
@@ -122,6 +123,7 @@ def from_outside(pods: PodsInDocker, scratch: Path) -> tuple[Account, Callable[.
     return account, boreal
 
 
+@pytest.mark.long
 def test_the_warehouse_replicates(pods: PodsInDocker, scratch: Path) -> None:
     _, boreal = from_outside(pods, scratch)
     with session(pods, "writer", scratch) as connection:
@@ -131,6 +133,7 @@ def test_the_warehouse_replicates(pods: PodsInDocker, scratch: Path) -> None:
     boreal("integration", "drop", "--yes")
 
 
+@pytest.mark.long
 def test_they_are_monitored(pods: PodsInDocker, scratch: Path) -> None:
     account, boreal = from_outside(pods, scratch)
     with session(pods, "writer", scratch) as connection:
@@ -144,6 +147,7 @@ def test_they_are_monitored(pods: PodsInDocker, scratch: Path) -> None:
         assert own.execute("select session_user::text").fetchone() == ("jane",)
 
 
+@pytest.mark.long
 def test_storage_is_scaled_by_its_replicas(pods: PodsInDocker, scratch: Path) -> None:
     _, boreal = from_outside(pods, scratch)
     drained = pods.manifests.one("storage")

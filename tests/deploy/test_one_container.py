@@ -112,7 +112,6 @@ class TestCompose:
         assert password not in docker("logs", stack.container)
         assert set(re.findall(r"-> (\S+):", docker("port", stack.container))) == {"127.0.0.1"}
 
-    @pytest.mark.long
     def test_the_readmes_tour(self, stack):
         readme = (REPOSITORY / "README.md").read_text()
         _activate, *tour = re.findall(r"```console\n(.*?)```", readme, re.DOTALL)[1].splitlines()

@@ -19,8 +19,6 @@ from tests.released.opening import RELEASED, answers, shop, with_ports
 from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S, until
 
-pytestmark = pytest.mark.long  # in CI: test_upgrade.py
-
 FORMATS = sorted(path.name.removesuffix(".tar.xz") for path in RELEASED.glob("*.tar.xz"))
 
 
@@ -49,6 +47,7 @@ def test_a_released_format_opens_whole(released: tuple[str, LocalCluster]) -> No
     cluster.boreal("verify", timeout_s=TIMEOUT_S)
 
 
+@pytest.mark.long
 def test_a_new_node_a_clone_and_a_backtrack_have_it_all(released: tuple[str, LocalCluster]) -> None:
     name, cluster = released
     expected = (RELEASED / f"{name}.txt").read_text()

@@ -24,8 +24,6 @@ from tests.support.leaks import readable_by_others
 from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S, until
 
-pytestmark = pytest.mark.long  # in CI: test_upgrade.py
-
 CLUSTERS = ("main", "dev", "orphan")
 EXPECTED = (RELEASED / "format-2.txt").read_text().splitlines()
 AFTER_WRITES = ("written to and verified|", "after a failover|")
@@ -88,6 +86,7 @@ def test_no_other_account_reads_what_the_release_has_left(fleet: Fleet) -> None:
     assert readable_by_others(fleet.main.directory) == []
 
 
+@pytest.mark.long
 def test_the_logical_slot_has_its_changes(fleet: Fleet) -> None:
     rows = fleet.main.query(
         "select data from pg_logical_slot_peek_changes("
@@ -97,6 +96,7 @@ def test_the_logical_slot_has_its_changes(fleet: Fleet) -> None:
     assert [data for (data,) in rows] == expected("slot")
 
 
+@pytest.mark.long
 def test_the_aws_cluster_is_described_and_answers(fleet: Fleet) -> None:
     account = Account(fleet.main.boreal("aws-env"))
     rds = account.client("rds")
@@ -141,17 +141,20 @@ def test_the_aws_cluster_is_described_and_answers(fleet: Fleet) -> None:
     ] == expected("aws")
 
 
+@pytest.mark.long
 def test_a_node_is_replaced(fleet: Fleet) -> None:
     """The later tests verify what it has copied."""
     fleet.main.boreal("storage", "replace", "sn-3")
     assert "sn-7" in {each["name"] for each in fleet.main.status()["storage"]}
 
 
+@pytest.mark.long
 def test_the_snapshot_is_restored(fleet: Fleet) -> None:
     fleet.main.boreal("restore", "again", "--snapshot=monday")
     assert answers(fleet.cluster("again"), "format-2").splitlines() == expected("snapshot monday")
 
 
+@pytest.mark.long
 def test_the_state_that_the_backtrack_left_is_restored(fleet: Fleet) -> None:
     fleet.main.boreal("restore", "undone", f"--to={fleet.before_backtrack}")
     found = answers(fleet.cluster("undone"), "format-2").splitlines()
@@ -159,6 +162,7 @@ def test_the_state_that_the_backtrack_left_is_restored(fleet: Fleet) -> None:
 
 
 @pytest.mark.parametrize("name", CLUSTERS)
+@pytest.mark.long
 def test_each_cluster_takes_writes_and_its_pages_agree(fleet: Fleet, name: str) -> None:
     cluster = fleet.cluster(name)
     cluster.query("select fill(20001, 20100)", shop(cluster))

@@ -199,10 +199,8 @@ class Upgraded:
 
 @pytest.fixture(
     scope="module",
-    params=[
-        *(pytest.param(x, marks=pytest.mark.long) for x in ("formats-3-to-5", "1.0.0", "1.1.0")),
-        "1.2.0",
-    ],
+    # 1.1.0 has the formats of 1.0.0.
+    params=["formats-3-to-5", "1.0.0", pytest.param("1.1.0", marks=pytest.mark.long), "1.2.0"],
 )
 def upgraded(request, tmp_path_factory):
     scratch = tmp_path_factory.mktemp("release")

@@ -52,7 +52,6 @@ def test_a_clone_has_an_instance_of_its_own(running: Running) -> None:
     running.progress()
 
 
-@pytest.mark.long
 def test_awss_tools_work(running: Running) -> None:
     cluster = running.cluster
     whole(cluster)

@@ -64,7 +64,6 @@ class Client:
         self.at_reader = stack.enter_context(connect(self.endpoints.reader_url))
 
 
-@pytest.mark.long  # in CI: test_rehearse.py
 def test_a_killed_writer(cluster):
     former, (reader,) = cluster.writer_name(), cluster.reader_names()
     with ExitStack() as stack:

@@ -96,6 +96,7 @@ def await_connected(rds, name):
     until(lambda: statuses() == {"connected"}, f"the secondaries of {name}")
 
 
+@pytest.mark.long
 def test_both_regions_describe_a_global_cluster_that_the_command_made(regions):
     for rds in regions:
         await_primary(rds, "main-global", arn(EAST, "main"))

@@ -86,6 +86,7 @@ def test_an_encrypted_snapshot_is_copied_and_restored_in_another_region(west, co
         assert (listed["from-copy"]["like_aurora"], listed["main"]["like_aurora"]) == (False, True)
 
 
+@pytest.mark.long
 def test_a_secondary_follows_its_primarys_opt_out(east, west):
     def await_value(shown, *, reported):
         west.await_rows("show boreal.like_aurora", [(shown,)])

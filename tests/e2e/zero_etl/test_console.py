@@ -33,6 +33,7 @@ def integration(account, postgres):
         yield made
 
 
+@pytest.mark.long
 async def test_the_page_and_the_editor(fleet, integration):
     with running_console("console", BOREAL_DATA_DIR=str(fleet.directory)) as console:
         async with async_playwright() as playwright:

@@ -62,11 +62,13 @@ def arrives(fleet):
     until(lambda: rows(fleet, COUNT, "--database=main") == expected, "the new row")
 
 
+@pytest.mark.long
 def test_the_sixth_command_shows_the_aggregate(started):
     query = blocks("sh")[0].splitlines()[5]
     until(lambda: shell(started, query) == blocks("text")[0], "the rows to arrive")
 
 
+@pytest.mark.long
 def test_status_and_prometheus_know_it(started):
     found = started.status()["warehouse"]
     assert (found["process"], found["pid"]) == ("running", started.pid("warehouse"))

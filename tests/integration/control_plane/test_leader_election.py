@@ -222,6 +222,7 @@ async def test_without_etcd_there_is_no_leader_and_no_state_is_lost(
 
 
 @needs_etcd
+@pytest.mark.long
 async def test_silent_members_do_not_cost_the_lease(etcd: Etcd) -> None:
     def lead(prefix):
         with suppress(Unreachable):  # etcd is starting
@@ -352,6 +353,7 @@ async def test_a_state_beyond_one_reply_and_one_transaction(tmp_path: Path, etcd
 
 
 @needs_etcd
+@pytest.mark.long
 async def test_old_versions_are_compacted(tmp_path: Path, etcd: Etcd) -> None:
     with leading(etcd, tmp_path / "one") as backend:
         for _ in range(8):
