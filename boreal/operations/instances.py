@@ -81,20 +81,31 @@ async def _add(place: Place, tier: int, capacity: InstanceCapacity | None) -> Cl
         return (await of_control_plane(control.catalog.update(place.name, add), place)).spec
 
 
+def _check_not_removed(entry: CatalogEntry, name: str) -> None:
+    if not any(each.name == name and not each.deleting for each in entry.spec.instances):
+        raise BadUsage(
+            f"{name} was removed before it took clients, by another command or by a change of the "
+            "cluster's resource. Add a reader again once that has ended"
+        )
+
+
 async def _await_added(place: Place, spec: ClusterSpec, name: str, reporter: Reporter) -> str:
+    what = f"{name} to start"
+
+    def serves(entry: CatalogEntry) -> bool:
+        _check_not_removed(entry, name)
+        return is_serving(entry, name)
+
+    def was_tried(entry: CatalogEntry) -> bool:
+        _check_not_removed(entry, name)
+        state = entry.state
+        return state.placement.instances[name].started or state.error.startswith(f"{name}:")
+
     async with resumed(place), connect(place) as control:
         if not isinstance(place, ClusterConfig):
-            await control.catalog.wait(
-                spec, lambda e: is_serving(e, name), f"{name} to start", needed=[name]
-            )
+            await control.catalog.wait(spec, serves, what, needed=[name])
             return name
-        entry = await control.catalog.wait(
-            spec,
-            lambda e: (
-                e.state.placement.instances[name].started or e.state.error.startswith(f"{name}:")
-            ),
-            f"{name} to start",
-        )
+        entry = await control.catalog.wait(spec, was_tried, what)
         if not entry.state.placement.instances[name].started:
             await remove_reader(place, name, Silent())
             raise BadUsage(f"no instance was added. {entry.state.error}")
@@ -102,9 +113,7 @@ async def _await_added(place: Place, spec: ClusterSpec, name: str, reporter: Rep
         config = cluster.load(place.data_dir)
         await Start(config, LocalProcesses(config.data_dir), reporter).await_instance(name)
         # The control plane learns that by a heartbeat. Until then it refuses a failover to it.
-        await control.catalog.wait(
-            spec, lambda e: is_serving(e, name), f"{name} to start", needed=[name]
-        )
+        await control.catalog.wait(spec, serves, what, needed=[name])
         async with connect(config) as agents:
             found = await agents.instances(config.instance_names)
             config = await refresh(config, agents) if config.fleet.links else config

@@ -4,16 +4,19 @@ Method: one fleet, in which a file takes the place of an instance's log director
 plane is killed at last.
 """
 
+import asyncio
 import re
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from boreal.errors import ProcessFailed
+from boreal.errors import BadUsage, ProcessFailed
+from boreal.operations import instances
+from boreal.operations.reporter import Silent
 from tests.e2e.local import local_cluster
 from tests.e2e.rds import ENGINE
 from tests.support.aws_account import Account
-from tests.support.waiting import until
+from tests.support.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.expects("restart", "failover")
 
@@ -59,6 +62,12 @@ def test_an_instance_that_cannot_start_ends_every_wait_until_it_is_repaired(flee
     assert "readers: second" in fleet.boreal("wait", "--readers=1")
     until(lambda: described()["DBInstanceStatus"] == "available", "the instance to be available")
     assert all(each["Normal"] for each in described()["StatusInfos"])
+
+
+def test_the_wait_for_a_new_reader_ends_if_it_was_removed(fleet):
+    waiting = instances._await_added(fleet.config, fleet.entry().spec, "db-3", Silent())
+    with pytest.raises(BadUsage, match="db-3 was removed before it took clients"):
+        asyncio.run(asyncio.wait_for(waiting, TIMEOUT_S))
 
 
 def test_an_agent_that_cannot_run_reports_why(fleet):
