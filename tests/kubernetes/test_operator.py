@@ -42,7 +42,7 @@ def test_the_life_of_a_resource(k8s):
 
     k8s.apply("dev", **spec, likeAurora=False)
     until(lambda: k8s.query("dev-writer", "show boreal.like_aurora") == [("off",)], "the opt-out")
-    k8s.apply("dev", **spec)
+    k8s.apply("dev", **spec, likeAurora=True)
     until(lambda: k8s.query("dev-writer", "show boreal.like_aurora") == [("on",)], "the change")
 
     # Another front end's change stays until the resource is changed.
