@@ -43,20 +43,28 @@ def run_to_end(command: Sequence[str], variables: Mapping[str, str]) -> int:
     Signals are passed on from now on, so that the program still has its database while it ends, and
     a second Ctrl-C does not interrupt the clean-up.
     """
-    with subprocess.Popen(
+    program: subprocess.Popen[bytes] | None = None
+    early: list[int] = []
+
+    def pass_on(number: int, _frame: FrameType | None) -> None:
+        if program is None:
+            early.append(number)
+        elif not (number in _FROM_KEYBOARD and _is_in_foreground()):  # else it has got it too
+            program.send_signal(number)
+
+    # Before the start, because the program may run for a while until `Popen` returns.
+    for number in _PASSED_ON:
+        if signal.getsignal(number) is not signal.SIG_IGN:
+            signal.signal(number, pass_on)
+    program = subprocess.Popen(
         command,
         env=variables,
         close_fds=False,
         preexec_fn=terminate_with_parent,  # noqa: PLW1509 - one system call, which takes no lock
-    ) as program:
-
-        def pass_on(number: int, _frame: FrameType | None) -> None:
-            if not (number in _FROM_KEYBOARD and _is_in_foreground()):  # else it has got it too
-                program.send_signal(number)
-
-        for number in _PASSED_ON:
-            if signal.getsignal(number) is not signal.SIG_IGN:
-                signal.signal(number, pass_on)
+    )
+    with program:
+        for early_number in early:
+            program.send_signal(early_number)
     return program.returncode if program.returncode >= 0 else _KILLED - program.returncode
 
 
