@@ -21,6 +21,7 @@ from boreal.model.disk_space import default_cache_bytes
 from boreal.names import ENGINE_TITLES, ENVIRONMENT_PREFIX
 from boreal.observability import logs
 from boreal.observability.metrics import served
+from boreal.rpc import openssl
 from boreal.rpc.edge import listen, make_server, stop_server
 from boreal.rpc.generated import aws_tunnel_pb2_grpc, compute_pb2_grpc, logins_pb2_grpc
 from boreal.rpc.health import add_health
@@ -271,6 +272,7 @@ def main(
         )
         if identity := take_identity(config.tls_dir, insecure=insecure):
             identity.public_context()  # fail now, not when the server loads these files
+            openssl.library_name()  # and not at the first connection to a storage node
         if uvloop.run(_serve_or_report(config, engine_class)):
             # A new process image frees the agent's memory, and its container keeps running.
             os.execv(sys.executable, sys.orig_argv)  # noqa: S606

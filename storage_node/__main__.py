@@ -37,6 +37,7 @@ from storage_node.config import (
 )
 from storage_node.disk import only_process_of
 from storage_node.index.image_format import lz4_library
+from storage_node.index.native_store import lmdb_functions
 from storage_node.log.append import AppendHandler
 from storage_node.log.append_stream import append_server
 from storage_node.log.branching import Branching
@@ -54,6 +55,7 @@ from storage_node.log.page_supervisor import PageProcess, PageSupervisor
 from storage_node.log.rebuild import Rebuild
 from storage_node.log.service import BundlesService, StorageLogService
 from storage_node.log.volumes import Volumes
+from storage_node.native_cipher import libcrypto
 from storage_node.node_id import node_id
 from storage_node.pages import process
 from storage_node.rewrap import rewrap_all
@@ -157,8 +159,10 @@ def run(
         take_identity(config.tls_dir, insecure=insecure)
         config.keys.check()
         libraries.path("boreal_native")  # report a broken installation here, not in the child
+        libcrypto()
         if config.keeps_pages:
             lz4_library()
+            lmdb_functions()
         with only_process_of(config.data_dir):
             release_for_start(config.data_dir)
             if count := rewrap_all(config.data_dir, config.keys):

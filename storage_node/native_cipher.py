@@ -10,7 +10,7 @@ from functools import cache
 from typing import Final
 from weakref import WeakKeyDictionary
 
-from boreal.observability import logs
+from boreal.errors import BadUsage
 from boreal.rpc import openssl
 from boreal.security.encryption import KEY_BYTES, SALT_BYTES, VolumeCipher
 
@@ -35,43 +35,37 @@ class NativeCipher(ctypes.Structure):
 
 _made: Final[WeakKeyDictionary[VolumeCipher, NativeCipher]] = WeakKeyDictionary()
 _loading: Final = threading.Lock()
-_log = logs.Log()
-
-
-def is_usable_in_c(cipher: VolumeCipher) -> bool:
-    """Whether C can read and write the files of a volume with this cipher."""
-    return not cipher.encrypted or len(_libcrypto()) > 0
 
 
 def cipher_address(cipher: VolumeCipher) -> int | None:
     """The address of the cipher's `struct cipher`, which is valid for as long as `cipher` exists.
 
-    None if the volume is not encrypted. The cipher must pass `is_usable_in_c`.
+    None if the volume is not encrypted.
     """
     if not cipher.encrypted:
         return None
     if cipher not in _made:
-        native = NativeCipher(libcrypto=ctypes.addressof(_libcrypto()), pid=os.getpid())
+        native = NativeCipher(libcrypto=ctypes.addressof(libcrypto()), pid=os.getpid())
         native.data_key[:], native.salt[:] = cipher.data_key, os.urandom(SALT_BYTES)
         _made.setdefault(cipher, native)  # of two threads, the first wins
     return ctypes.addressof(_made[cipher])
 
 
-def _libcrypto() -> ctypes.Array[c_void_p]:
-    """The process's `struct libcrypto`; empty if the system has no library with AES-GCM."""
+def libcrypto() -> ctypes.Array[c_void_p]:
+    """The process's `struct libcrypto`. Raises BadUsage if the system has no AES-GCM."""
     with _loading:  # C keeps its address, and `cache` could let two threads create one each
         return _load_libcrypto()
 
 
 @cache
 def _load_libcrypto() -> ctypes.Array[c_void_p]:
-    if (name := openssl.library_name()) is None:
-        return (c_void_p * 0)()
-    library = ctypes.CDLL(name)  # libssl links to it
+    library = ctypes.CDLL(openssl.library_name())  # libssl links to it
     algorithms = [ctypes.CFUNCTYPE(c_void_p)((each, library))() for each in _ALGORITHMS]
     if not _can_encrypt(library, algorithms[0]):
-        _log.warning("libcrypto has no AES-256-GCM; encrypted volumes will be slower", name=name)
-        return (c_void_p * 0)()
+        raise BadUsage(
+            "the system's OpenSSL does not offer AES-256-GCM, which encrypted volumes need. "
+            "Allow it in openssl.cnf, or in the file that OPENSSL_CONF names"
+        )
     functions = [ctypes.cast(library[each], c_void_p) for each in _FUNCTIONS]
     return (c_void_p * (len(algorithms) + len(functions)))(*algorithms, *functions)
 

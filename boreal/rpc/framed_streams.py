@@ -4,8 +4,8 @@ Between machines they use TCP with mutual TLS. Within one machine a Unix socket 
 listener, which saves time on every commit and page read. There, only peers of the same user are
 accepted (SO_PEERCRED, unix(7)).
 
-A stream that C threads take over asks for `native_tls`. It then uses the system's libssl if there
-is one (boreal.rpc.tls_transport), and otherwise Python's, as the other streams do.
+A stream that C threads take over asks for `native_tls`. It then uses the system's libssl
+(boreal.rpc.tls_transport). The other streams use Python's `ssl` module.
 """
 
 from __future__ import annotations
@@ -22,7 +22,6 @@ from ipaddress import ip_address
 from typing import Any, Final, NamedTuple, cast
 
 from boreal import __version__
-from boreal.rpc import openssl
 from boreal.rpc.edge import own_identity
 from boreal.rpc.identity import PEER_NAME, Identity
 from boreal.rpc.tls_transport import HANDSHAKE_S, TlsTransport
@@ -142,7 +141,7 @@ async def listen(
     secured = protocol if tickets is None else partial(_TlsDispatcher, protocol, tickets)
     if identity is None:
         tcp = await loop.create_server(protocol, host, port)
-    elif native_tls and openssl.library_name():
+    elif native_tls:
         acceptor = partial(_NativeTlsAcceptor, secured, identity, handshakes, hosted)
         tcp = await loop.create_server(acceptor, host, port)
     else:
@@ -178,7 +177,7 @@ async def connect[Protocol: asyncio.BaseProtocol](
     if (unix := connect_unix(host, port)) is not None:
         return (await loop.create_unix_connection(protocol, sock=unix))[1]
     identity = own_identity()
-    if identity is not None and native_tls and openssl.library_name():
+    if identity is not None and native_tls:
         return await _connect_native_tls(protocol, host, port, identity)
     tls = {} if identity is None else _tls(identity.client_context(), server_hostname=PEER_NAME)
     transport, connected = await loop.create_connection(protocol, host_for(host), port, **tls)

@@ -18,12 +18,12 @@ from enum import IntEnum
 from functools import cache, lru_cache, partial
 from typing import Any, Final
 
-from boreal.observability import logs
+from boreal.errors import BadUsage
 from boreal.rpc.channel import TLS_FUNCTIONS, Channel
 from boreal.rpc.identity import PEER_NAME, Identity
 from boreal.system.syscalls import memfd_create
 
-LIBRARY_NAMES: Final = ("libssl.so.3", "libssl.so.1.1")
+_LIBRARY_NAMES: Final = ("libssl.so.3", "libssl.so.1.1")
 """The names under which libssl is looked for, the newest first."""
 
 _ChooseProtocol: Final = ctypes.PYFUNCTYPE(
@@ -67,8 +67,6 @@ _READ_AHEAD_BYTES: Final = 64 * 1024
 calls.
 """
 
-_log = logs.Log()
-
 
 class Handshake(IntEnum):
     """How far a handshake has come. The values are those of SSL_get_error."""
@@ -79,18 +77,16 @@ class Handshake(IntEnum):
 
 
 @cache
-def library_name() -> str | None:
-    """The name under which the system's libssl loads; None, and a warning, if there is none."""
-    for name in LIBRARY_NAMES:
+def library_name() -> str:
+    """The name under which the system's libssl loads. Raises BadUsage if there is none."""
+    for name in _LIBRARY_NAMES:
         with suppress(OSError):  # not this one
             ctypes.CDLL(name)
             return name
-    _log.warning(
-        "Python serves all TLS connections and encrypted volumes, which is slower than C",
-        why=f"neither {' nor '.join(LIBRARY_NAMES)} can be loaded",
-        remedy="install OpenSSL (`apt-get install libssl3`), and restart this process",
+    raise BadUsage(
+        f"Boreal needs OpenSSL, and neither {' nor '.join(_LIBRARY_NAMES)} can be loaded. "
+        "Install it: apt-get install libssl3"
     )
-    return None
 
 
 @cache

@@ -1,7 +1,7 @@
 """Lets C read an image store from any thread (native_store.c).
 
 C calls the LMDB that the Python package contains or links to. The package does not promise to
-export those functions. If a build hides them, Python serves all reads, and the log says so.
+export those functions. If a build hides them, the storage node refuses to start.
 """
 
 from __future__ import annotations
@@ -14,11 +14,10 @@ from functools import cache
 from importlib import import_module
 from typing import Final
 
-from boreal.observability import logs
+from boreal.errors import BadUsage
 from boreal.system import libraries
 from storage_node.index.image_format import lz4_library
 from storage_node.index.image_store import ImageStore
-from storage_node.native_cipher import is_usable_in_c
 
 _LMDB_FUNCTIONS: Final = (
     *("env_create", "env_set_maxdbs", "env_open", "env_set_mapsize", "env_close"),
@@ -29,8 +28,6 @@ _PREFIXES: Final = ("mdb_", "mdb09_")
 """The symbol prefixes under which LMDB's functions are looked up. From version 3 on, the lmdb
 package contains two LMDBs, of which 0.9 writes the stores.
 """
-
-_log = logs.Log()
 
 
 class _Store(ctypes.Structure):
@@ -50,13 +47,13 @@ class NativeStore:
     """
 
     def __init__(self, store: ImageStore) -> None:
-        """Prepare C's snapshot of a store, which must pass `is_supported`.
+        """Prepare C's snapshot of a store.
 
         C can read it once the database's writing thread has renewed it for the first time.
         """
         self._library = libraries.load("boreal_pages")
         self._store = _Store(
-            ctypes.addressof(_lmdb_functions()),
+            ctypes.addressof(lmdb_functions()),
             ctypes.cast(lz4_library().LZ4_decompress_safe, c_void_p),
             os.fsencode(store.database.directory),
             store.table,
@@ -74,23 +71,15 @@ class NativeStore:
         self._library.boreal_store_close(ctypes.byref(self._store))
 
 
-def is_supported(store: ImageStore) -> bool:
-    """Whether C can read the store."""
-    return is_usable_in_c(store.format.cipher) and len(_lmdb_functions()) > 0
-
-
 @cache
-def _lmdb_functions() -> ctypes.Array[c_void_p]:
-    """Look up LMDB's functions in the lmdb package; if it hides them, warn and return none."""
+def lmdb_functions() -> ctypes.Array[c_void_p]:
+    """Look up LMDB's functions in the lmdb package. Raises BadUsage if this build hides them."""
     for prefix in _PREFIXES:
         with suppress(AttributeError, ImportError, OSError):  # not under this prefix
             library = ctypes.CDLL(import_module("lmdb.cpython").__file__)
             found = [ctypes.cast(library[prefix + name], c_void_p) for name in _LMDB_FUNCTIONS]
             return (c_void_p * len(found))(*found)
-    _log.warning(
-        "Python serves all page reads, which is slower than C",
-        why="this build of the Python package lmdb does not export LMDB's functions",
-        remedy="install its wheel, and restart the storage node: "
-        "pip install --force-reinstall --only-binary lmdb lmdb==3.0.0",
+    raise BadUsage(
+        "this build of the Python package lmdb does not export LMDB's functions, which page reads "
+        "need. Install its wheel: pip install --force-reinstall --only-binary lmdb lmdb==3.0.0"
     )
-    return (c_void_p * 0)()

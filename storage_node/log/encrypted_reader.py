@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Final
 
 from boreal.engines.interface import LogFormat, Record
-from boreal.engines.native_redo import SegmentFiles
 from boreal.errors import CorruptWal
 from boreal.security.encryption import TAG_BYTES, VolumeCipher
 from boreal.system import libraries
@@ -22,7 +21,7 @@ from storage_node.disk import Pread, write_all
 from storage_node.log.compressed_file import has_magic
 from storage_node.log.encrypted_file import EncryptedPages, begin_file, offset_of
 from storage_node.log.log_reader import CompressedSegment, LogReader, ReadSegment
-from storage_node.native_cipher import cipher_address, is_usable_in_c
+from storage_node.native_cipher import cipher_address
 from storage_node.shared_state import SharedState
 
 _ATTEMPTS: Final = 100
@@ -110,22 +109,15 @@ class EncryptedLogReader(LogReader):
     ) -> None:
         super().__init__(volume_dir, log_format, pread)
         self._cipher = cipher
-        if is_usable_in_c(cipher):
-            read = ctypes.cast(
-                libraries.load("boreal_append").boreal_read_encrypted, ctypes.c_void_p
-            )
-            self._native = _NativeLog(read, cipher_address(cipher), self._shared.address)
-            self._decrypting_reader = ctypes.addressof(self._native)
+        read = ctypes.cast(libraries.load("boreal_append").boreal_read_encrypted, ctypes.c_void_p)
+        self._native = _NativeLog(read, cipher_address(cipher), self._shared.address)
+        self._decrypting_reader = ctypes.addressof(self._native)
 
     def record(self, start: Lsn, limit: Lsn) -> Record:
         """The record at `start`. The WAL must be complete up to `limit`, which lies past it."""
         end = min(start - start % PAGE_BYTES + PAGE_BYTES, limit)
         found = self._format.whole_record(self.read(start, Lsn(end)), start)
         return found or self._format.record_at(self.read, start, limit)
-
-    def segment_at(self, lsn: Lsn) -> SegmentFiles | None:
-        """The open files for redo in C, with the segment of `lsn`; None without libcrypto."""
-        return None if self._decrypting_reader is None else super().segment_at(lsn)
 
     def _segment_of(self, file: int, start: Lsn) -> ReadSegment:
         if has_magic(file):

@@ -38,7 +38,6 @@ from storage_node.log.segment_file import (
     sidecar_path,
 )
 from storage_node.log.tail import SegmentImage, prove_tail
-from storage_node.native_cipher import is_usable_in_c
 
 REPAIR_DIRECTORY = "repair"
 """The subdirectory of the WAL directory in which a damaged file's replacement is written."""
@@ -225,12 +224,10 @@ class VolumeLog:
     def last_file(self) -> AppendableFile | None:
         """The open file for the next append, for the C fast path.
 
-        None unless everything written is durable, and C has the means to encrypt it if need be.
+        None unless everything written is durable.
         """
         is_settled = self.written == self.end and not self._truncating and len(self._files) == 1
-        if not is_settled or not is_usable_in_c(self._cipher):
-            return None
-        return self._files.get(wal_segment_start(self.end))
+        return self._files.get(wal_segment_start(self.end)) if is_settled else None
 
     def path_of(self, start: Lsn) -> Path | None:
         """The path of the WAL file that begins at `start`; None if it is not kept."""

@@ -35,7 +35,7 @@ from storage_node.index.image_store import ImageStore
 from storage_node.index.imported_pages import PageStore
 from storage_node.index.index_view import IndexView
 from storage_node.index.ingest import Ingest
-from storage_node.index.native_store import NativeStore, is_supported
+from storage_node.index.native_store import NativeStore
 from storage_node.index.page_index import PageIndex
 from storage_node.index.page_table import address_of
 from storage_node.index.stored_run import StoredRun
@@ -126,8 +126,7 @@ class NativeReader:
         self._redo = redo
         self._stats = stats
         self._initial = initial
-        self.is_usable = is_supported(index.images)
-        """Whether C can read this volume at all."""
+        self.is_open = True
         self._reader = (c_void_p * 2)(None, ctypes.addressof(stats.native))
         self.address = ctypes.addressof(self._reader)
         """The address of C's `struct native_reader`, valid for as long as this object exists."""
@@ -148,7 +147,7 @@ class NativeReader:
 
         Returns None if a block does not exist, or if C leaves the read to Python.
         """
-        if not self.is_usable or not 0 < len(blocks) <= _MAX_PAGES:
+        if not self.is_open or not 0 < len(blocks) <= _MAX_PAGES:
             return None
         run, numbers = StoredRun(len(blocks), self._page_bytes), array("I", blocks)
         pages = ctypes.byref(ctypes.c_char.from_buffer(run.pages))
@@ -168,7 +167,7 @@ class NativeReader:
 
     def close(self) -> None:
         """Stop serving reads. Call it before closing any object that the constructor was given."""
-        self.is_usable = False
+        self.is_open = False
         self._withdraw()
 
     @property
@@ -185,7 +184,7 @@ class NativeReader:
         False if C cannot read them.
         """
         index, initial = self._index, self._initial
-        if not (self.is_usable and index.is_readable(lsn) and lsn <= self._ingest.reached):
+        if not (self.is_open and index.is_readable(lsn) and lsn <= self._ingest.reached):
             return False
         with index.view() as view:
             if blocks[-1] >= view.fork_at(fork, lsn).blocks:
@@ -234,7 +233,7 @@ class NativeReader:
         if isinstance(self._initial, PageStore):
             return self._initial.size(fork)
         parent, lsn = self._initial
-        if parent is None or not parent.is_usable or not parent._index.is_readable(lsn):  # noqa: SLF001
+        if parent is None or not parent.is_open or not parent._index.is_readable(lsn):  # noqa: SLF001
             return _OPEN_ENDED
         with parent._index.view() as view:  # noqa: SLF001
             return view.fork_at(fork, lsn).blocks

@@ -293,9 +293,9 @@ class PageVolume:
 
     @property
     def native_reader(self) -> NativeReader | None:
-        """The volume's page reader in C, for the read thread; None if C cannot read the volume."""
+        """The volume's page reader in C, for the read thread; None unless it is open."""
         made = self._materialization
-        return made.native if made is not None and made.native.is_usable else None
+        return made.native if made is not None and made.native.is_open else None
 
     def changed(self, fork: RelationFork, blocks: range, since: Lsn, lsn: Lsn) -> Sequence[int]:
         """The `blocks` that may differ between `since` and `lsn`; all if `since` is not kept."""

@@ -6,13 +6,12 @@ Method: real connections on loopback, with the system's libssl at one end or at 
 from __future__ import annotations
 
 import asyncio
-import json
 import random
 import ssl
-from functools import cache
 
 import pytest
 
+from boreal.errors import BadUsage
 from boreal.rpc import framed_streams, openssl, tls_transport, via
 from boreal.rpc.channel import channel_of
 from boreal.rpc.edge import use_identity
@@ -189,15 +188,7 @@ async def test_it_needs_no_memfd_create_which_conda_forges_python_lacks(server, 
     client.transport.abort()
 
 
-async def test_without_the_systems_libssl_python_does_the_tls(server, monkeypatch, capsys):
-    monkeypatch.setattr(openssl, "LIBRARY_NAMES", ("libabsent.so",))
-    monkeypatch.setattr(openssl, "library_name", cache(openssl.library_name.__wrapped__))
-    client = await framed_streams.connect(Peer, HOST, await server.start(), native_tls=True)
-    client.transport.write(b"hello")
-    await until_async(lambda: server.peers and server.peers[0].received == b"hello")
-    assert client.transport.get_extra_info("ssl_object").version() == "TLSv1.3"
-    assert channel_of(client.transport) is None
-    client.transport.abort()
-    warning = json.loads(capsys.readouterr().err)
-    assert "libabsent.so" in warning["why"]
-    assert "install OpenSSL" in warning["remedy"]
+def test_a_missing_libssl_is_refused_with_its_remedy(monkeypatch):
+    monkeypatch.setattr(openssl, "_LIBRARY_NAMES", ("libabsent.so",))
+    with pytest.raises(BadUsage, match=r"libabsent\.so can be loaded\. Install it"):
+        openssl.library_name.__wrapped__()

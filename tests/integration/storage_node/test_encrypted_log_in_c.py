@@ -32,6 +32,7 @@ from tests.integration.storage_node.test_append_fast_path import (
     refusing_writes,
 )
 from tests.support.storage_node.segment_kit import change, log_file, read_in_c, reopened
+from tests.support.waiting import TIMEOUT_S
 from tests.unit.storage_node.test_append_thread import writer_of
 
 NONCE_BYTES = SALT_BYTES + 8
@@ -200,18 +201,19 @@ def test_c_reads_the_older_tail_while_the_newer_one_is_half_written(copy):
     assert read(copy.segment, START, 3 * PAGE_BYTES) == log_at(START, scl)
 
 
-def test_a_libcrypto_that_offers_no_aes_is_not_used(tmp_path):
+def test_a_node_does_not_start_with_a_libcrypto_that_offers_no_aes(tmp_path):
     settings = tmp_path / "openssl.cnf"
     settings.write_text("openssl_conf = a\n[a]\nalg_section = b\n[b]\ndefault_properties = x=y\n")
-    script = "from storage_node import native_cipher; print(len(native_cipher._libcrypto()))"
-    environment = os.environ | {"OPENSSL_CONF": str(settings)}
-    assert subprocess.check_output([sys.executable, "-c", script], env=environment) == b"0\n"
-
-
-def test_without_libcrypto_python_appends_and_redoes(tmp_path, monkeypatch):
-    monkeypatch.setattr(native_cipher, "_libcrypto", tuple)
-    copy = Copy(tmp_path / "node", START, encrypted=True)
-    append(copy, 100, 9000)
-    assert copy.quick == 0
-    assert copy.segment.reader.segment_at(START) is None
-    assert copy.segment.reader.read(START, Lsn(START + 9100)) == log_at(START, START + 9100)
+    options = ("--name=sn-1", "--zone=a", f"--data-dir={tmp_path / 'node'}", "--insecure")
+    ports = ("log-port", "frames-port", "pages-port", "page-frames-port")
+    options += ("--control=127.0.0.1:1", *(f"--{each}=1" for each in ports))  # never opened
+    done = subprocess.run(
+        [sys.executable, "-m", "storage_node", *options],
+        env=os.environ | {"OPENSSL_CONF": str(settings)},
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT_S,
+        check=False,
+    )
+    assert done.returncode == 1
+    assert "does not offer AES-256-GCM" in done.stderr

@@ -9,10 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
-import json
 import random
 from collections import Counter
-from functools import cache
 from types import SimpleNamespace
 
 import pytest
@@ -20,6 +18,7 @@ import pytest
 from boreal.engines.native_redo import Run
 from boreal.engines.postgres.engine import ENGINE
 from boreal.engines.postgres.redo.postgres_redo import PostgresRedo
+from boreal.errors import BadUsage
 from boreal.types import PAGE_BYTES, Fork, PageKey, RelationFork, VolumeId
 from storage_node.index import database, native_store
 from storage_node.index.entries import kind_of, page_key, start_of
@@ -212,21 +211,7 @@ async def test_the_snapshot_follows_an_index_that_grows_and_shrinks(settled):
     await replace_page(3)
 
 
-def test_without_lmdbs_functions_reads_are_left_to_python_with_one_warning(
-    tmp_path, monkeypatch, capsys
-):
-    history = make_history(3, 1024)
-    parts = history_volume(tmp_path, history)
-    assert reader_of(parts, history).is_usable
-    assert "remedy" not in capsys.readouterr().err
+def test_an_lmdb_package_that_hides_its_functions_is_refused(monkeypatch):
     monkeypatch.setattr(native_store, "_PREFIXES", ("hidden_",))
-    monkeypatch.setattr(
-        native_store, "_lmdb_functions", cache(native_store._lmdb_functions.__wrapped__)
-    )
-    for reader in (reader_of(parts, history), reader_of(parts, history)):
-        assert not reader.is_usable
-        assert reader.read(next(iter(history.imported)), [0], history.import_lsn) is None
-    warning = json.loads(capsys.readouterr().err)
-    assert "lmdb does not export" in warning["why"]
-    assert "pip install" in warning["remedy"]
-    parts.close()
+    with pytest.raises(BadUsage, match=r"lmdb does not export .* pip install"):
+        native_store.lmdb_functions.__wrapped__()

@@ -25,10 +25,8 @@ TESTS = (
 )
 PYTEST = """
 import sys, lmdb, lz4, pytest
-from storage_node.index import native_store
 print("lmdb", lmdb.__version__, "lz4", lz4.__version__)
 assert all(package.__file__.startswith(sys.argv[1]) for package in (lmdb, lz4))
-assert native_store._lmdb_functions(), "this lmdb hides the functions that C calls"
 sys.exit(pytest.main(sys.argv[2:]))
 """
 

@@ -15,8 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from boreal.engines.majors import ORIGINAL, Major
-from boreal.errors import BadUsage
-from boreal.rpc.openssl import LIBRARY_NAMES, library_name
+from boreal.rpc.openssl import library_name
 from boreal.system import libraries
 
 SOCKET_VARIABLE = "BOREAL_PAGE_SOCKET"
@@ -62,7 +61,7 @@ class ClientTls:
         OpenSSL.
         """
         return {
-            TLS_LIBRARY_VARIABLE: openssl(),
+            TLS_LIBRARY_VARIABLE: library_name(),
             TLS_CERTIFICATE_VARIABLE: str(self.certificate),
             TLS_KEY_VARIABLE: str(self.key),
             **({TLS_AUTHORITY_VARIABLE: str(self.authority)} if self.authority else {}),
@@ -93,16 +92,6 @@ def environment(
         **({HANDOVER_VARIABLE: str(handover)} if handover else {}),
         **(tls.environment() if tls else {}),
     }
-
-
-def openssl() -> str:
-    """Return the name of the system's libssl. Raises BadUsage if there is none."""
-    if (name := library_name()) is not None:
-        return name
-    raise BadUsage(
-        f"TLS for clients needs OpenSSL, and neither {' nor '.join(LIBRARY_NAMES)} can be loaded. "
-        "Install it (`apt-get install libssl3`), or run with --insecure"
-    )
 
 
 def install(into: Path, major: Major = ORIGINAL) -> Path:
