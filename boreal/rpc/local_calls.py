@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import Final, Protocol, TypeVar, cast
+from typing import Final, Protocol, cast
 
 from google.protobuf.message import Message
 
@@ -25,9 +25,6 @@ from boreal.rpc.generated import common_pb2
 
 _RESPONSE: Final = b"\0"
 _ERROR: Final = b"\1"
-
-_Request_contra = TypeVar("_Request_contra", contravariant=True)
-_Response_co = TypeVar("_Response_co", covariant=True)
 
 
 class _Connection(asyncio.Protocol):
@@ -116,8 +113,8 @@ async def serve_locally[Request: Message](
             await asyncio.wait(serving)
 
 
-class _StubMethod(Protocol[_Request_contra, _Response_co]):
-    def __call__(self, request: _Request_contra, *, timeout: float) -> Awaitable[_Response_co]: ...
+class _StubMethod[Request, Response](Protocol):
+    def __call__(self, request: Request, *, timeout: float) -> Awaitable[Response]: ...
 
 
 class UnaryMethod[Request: Message, Response: Message]:

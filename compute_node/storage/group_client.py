@@ -6,7 +6,7 @@ import asyncio
 import math
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 from boreal.engines.interface import Engine
 from boreal.errors import BorealError, QuorumUnavailable, StaleEpoch, StaleMembership
@@ -17,9 +17,8 @@ from boreal.types import NodeName
 from compute_node.storage.client import Addresses, Deadlines, StorageClient
 
 _log = logs.Log()
-_T = TypeVar("_T")
 
-Call = Callable[[StorageClient], Coroutine[Any, Any, _T]]
+type Call[T] = Callable[[StorageClient], Coroutine[Any, Any, T]]
 Nodes = Sequence[control_pb2.StorageNode]
 
 
@@ -137,9 +136,9 @@ class GroupClient:
         self.with_pages.clear()
         await asyncio.gather(*(client.close() for client in clients))
 
-    async def quorum(
-        self, what: str, call: Call[_T], needed: int, *, linger_s: float = 0.0
-    ) -> dict[NodeName, _T]:
+    async def quorum[T](
+        self, what: str, call: Call[T], needed: int, *, linger_s: float = 0.0
+    ) -> dict[NodeName, T]:
         """Call all members, and return their answers once at least `needed` have answered.
 
         It waits for further answers until `linger_s` after its start. Raises StaleEpoch as soon as
@@ -157,7 +156,7 @@ class GroupClient:
             )
         return tally.answers
 
-    async def poll(self, call: Call[_T], wanted: int, *, linger_s: float) -> dict[NodeName, _T]:
+    async def poll[T](self, call: Call[T], wanted: int, *, linger_s: float) -> dict[NodeName, T]:
         """Call all members, and return the answers once there are `wanted`, or no more can come.
 
         It waits up to `linger_s` from its start for further ones, and then cancels the late calls.
@@ -166,21 +165,21 @@ class GroupClient:
         tally.cancel()
         return tally.answers
 
-    async def poll_page_nodes(self, call: Call[_T]) -> dict[NodeName, _T]:
+    async def poll_page_nodes[T](self, call: Call[T]) -> dict[NodeName, T]:
         """Call every member that has pages, and return the answers that arrive. Raises
         StaleEpoch.
         """
         return (await self._ask(self.with_pages, call, 0, math.inf, fail_fast=False)).answers
 
-    async def _ask(
+    async def _ask[T](
         self,
         clients: dict[NodeName, StorageClient],
-        call: Call[_T],
+        call: Call[T],
         needed: int,
         linger_s: float,
         *,
         fail_fast: bool,
-    ) -> Tally[_T]:
+    ) -> Tally[T]:
         while True:
             changed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             tally = Tally(running={self._spawn(call(each)): name for name, each in clients.items()})
@@ -197,7 +196,7 @@ class GroupClient:
                 return tally
             tally.cancel()
 
-    def _spawn(self, call: Coroutine[Any, Any, _T]) -> asyncio.Task[_T]:
+    def _spawn[T](self, call: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Run `call` as a background task, which `close` cancels."""
         task = asyncio.create_task(call)
         self._background.add(task)

@@ -13,7 +13,7 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from boreal.errors import (
     BelowLogStart,
@@ -70,8 +70,7 @@ _FIRST_PAUSE_S = 0.02
 _MAX_PAUSE_S = 1.0
 
 _log = logs.Log()
-_T = TypeVar("_T")
-Ask = Callable[[StorageClient, float], Awaitable[_T]]
+type Ask[T] = Callable[[StorageClient, float], Awaitable[T]]
 """A function that calls one node with a timeout in seconds. Cancelling its result cancels the
 call.
 """
@@ -226,14 +225,14 @@ class ReadPath:
         self.failures = 0
         """The number of failed attempts."""
 
-    async def read(
+    async def read[T](
         self,
         clients: Mapping[NodeName, StorageClient],
         what: object,
-        ask: Ask[_T],
+        ask: Ask[T],
         *,
         vital: bool = False,
-    ) -> _T:
+    ) -> T:
         """Read from the nodes in `clients` by calling `ask`, and return the first good answer.
 
         `clients` may change meanwhile, and errors name the read as `what`. A `vital` read, whose

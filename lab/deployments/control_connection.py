@@ -6,7 +6,7 @@ import asyncio
 import threading
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from boreal.client.control import ControlClient, connect
 from boreal.errors import Internal
@@ -15,8 +15,7 @@ from lab.deployments.deployment import VerifyResult
 
 _START_TIMEOUT_S = 30.0
 
-_T = TypeVar("_T")
-Request = Callable[[ControlClient], Coroutine[Any, Any, _T]]
+type Request[T] = Callable[[ControlClient], Coroutine[Any, Any, T]]
 
 
 class ControlConnection:
@@ -43,7 +42,7 @@ class ControlConnection:
         self._loop.call_soon_threadsafe(self._over.set)
         self._thread.join()  # every call has a deadline
 
-    def call(self, config: ClusterConfig, request: Request[_T]) -> _T:
+    def call[T](self, config: ClusterConfig, request: Request[T]) -> T:
         """Make a call to a cluster's control plane from any thread, and return its result."""
         return asyncio.run_coroutine_threadsafe(self._call(config, request), self._loop).result()
 
@@ -60,7 +59,7 @@ class ControlConnection:
         self._stack.push_async_callback(entered.aclose)
         return lambda: self.call(config, lambda _: entered.aclose())
 
-    async def _call(self, config: ClusterConfig, request: Request[_T]) -> _T:
+    async def _call[T](self, config: ClusterConfig, request: Request[T]) -> T:
         # A client knows the agents that there were when it was made.
         key = (config.control_address, config.name, *config.agent_addresses.values())
         if key not in self._remotes:

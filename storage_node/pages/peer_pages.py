@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from grpc import aio
 
@@ -29,8 +29,9 @@ _CALL_S: Final = 5.0
 _ABOUT_THE_REQUEST: Final = (BelowLogStart, CorruptData, NotMaterializable, UnknownVolume)
 """The errors that concern only one request. After any other, a peer is not asked again."""
 
-_T = TypeVar("_T")
-Question = Callable[["storage_pb2_grpc.StoragePagesAsyncStub", common_pb2.VolumeRef], Awaitable[_T]]
+type Question[T] = Callable[
+    ["storage_pb2_grpc.StoragePagesAsyncStub", common_pb2.VolumeRef], Awaitable[T]
+]
 
 
 class NoPeerHasIt(BelowLogStart):
@@ -71,7 +72,7 @@ class PeerPages:
         for channel in self._channels.values():
             await channel.close(None)
 
-    async def ask(self, peer: str, question: Question[_T]) -> _T | BorealError:
+    async def ask[T](self, peer: str, question: Question[T]) -> T | BorealError:
         """Send `question` to one peer, and return its answer, or the error instead of raising
         it.
         """
@@ -96,9 +97,9 @@ class PeerPages:
         self._epoch = max(self._epoch, promised)
         return await self.ask(peer, question)
 
-    async def poll(self, question: Question[_T], own: _T | None) -> dict[str, _T]:
+    async def poll[T](self, question: Question[T], own: T | None) -> dict[str, T]:
         """Ask the peers in turn and return their answers, stopping if the first equals `own`."""
-        answers: dict[str, _T] = {}
+        answers: dict[str, T] = {}
         for peer in self.addresses:
             answer = await self.ask(peer, question)
             if not isinstance(answer, BorealError):

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 import google_crc32c
 
@@ -16,8 +15,7 @@ from boreal.engines.postgres.wal.stream import RawRecord, RecordStream, Scanning
 from boreal.errors import CorruptWal, IngestStopped
 from boreal.types import PAGE_BYTES, Lsn, format_lsn
 
-_R = TypeVar("_R")
-Parse = Callable[[bytes, Lsn, Lsn], _R]
+type Parse[T] = Callable[[bytes, Lsn, Lsn], T]
 """A function that decodes a verified record from its bytes, start and end. Engines share the WAL's
 framing and differ in this.
 """
