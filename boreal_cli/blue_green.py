@@ -22,12 +22,12 @@ from boreal.engines import lookup
 from boreal.engines.required_parameters import for_blue_green
 from boreal.errors import Failed, UnknownOutcome
 from boreal.model.capacity import CapacityRange
+from boreal.model.sizes import size
 from boreal.operations.interrupt import on_interrupt
 from boreal.operations.printable import printable
 from boreal.operations.reporter import Reporter
 from boreal.operations.required_parameters import provide
 from boreal.rpc.generated.catalog_pb2 import BlueGreen, BlueGreenChange, CatalogEntry, ClusterSpec
-from boreal_cli.status_view import size
 from boreal_cli.table import Column, Line, table
 from boreal_cli.upgrades import builds
 

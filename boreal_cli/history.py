@@ -7,12 +7,12 @@ from typing import Any
 
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.client.history import SHORTENED, History, history_of
+from boreal.model.sizes import size
 from boreal.operations.printable import printable
 from boreal.operations.restore_windows import days, state_json, windows_text
 from boreal.operations.status import entry_if_replicated
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.types import format_lsn
-from boreal_cli.status_view import size
 
 
 async def look(place: Place) -> tuple[History, CatalogEntry | None]:

@@ -9,6 +9,7 @@ from boreal.client.capacity import RESUME_S
 from boreal.local.command_lines import lacking, listed
 from boreal.model.disk_space import REMEDY
 from boreal.model.regions import describe_role
+from boreal.model.sizes import size
 from boreal.names import ENGINE_TITLES
 from boreal.operations.printable import printable
 from boreal.operations.restore_windows import days
@@ -352,17 +353,6 @@ def lag(row: Json) -> Cell:
         return Cell("" if row["role"] == "writer" else "-")
     style = "green" if lag_ms <= _QUICK_MS else "yellow" if lag_ms <= _SLOW_MS else "bold red"
     return Cell(f"{lag_ms:,.1f}", style)
-
-
-def size(size_bytes: int | None) -> str:
-    """Format a size in a unit that needs few digits, such as `512 KiB`; `-` for None."""
-    if size_bytes is None:
-        return "-"
-    for unit in ("B", "KiB", "MiB"):
-        if size_bytes < 10_000:
-            return f"{size_bytes} {unit}"
-        size_bytes //= 1024
-    return f"{size_bytes} GiB"
 
 
 def _process_cells(row: Json) -> tuple[Cell, str]:

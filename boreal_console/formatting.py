@@ -16,14 +16,6 @@ def number(value: float | None) -> str:
     return f"{value:,.{digits}f}"
 
 
-def size(size_bytes: float) -> str:
-    """Format a number of bytes in binary units, such as `1.50 MiB`."""
-    if size_bytes < 1024:
-        return f"{size_bytes:.0f} B"
-    power = next((n for n in (1, 2, 3) if size_bytes < 1024 ** (n + 1)), 4)
-    return f"{number(size_bytes / 1024**power)} {'KMGT'[power - 1]}iB"
-
-
 def local_time(unix_s: float, form: str = "%Y-%m-%d %H:%M:%S") -> str:
     """Format a Unix time in the console's time zone, in which `boreal` reads and writes times."""
     return datetime.fromtimestamp(unix_s, UTC).astimezone().strftime(form)

@@ -11,6 +11,7 @@ from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BadUsage, CorruptData, NotNow, UnknownOutcome
 from boreal.local.cluster import ClusterConfig
 from boreal.model.plurals import counted
+from boreal.model.sizes import size
 from boreal.operations.printable import printable
 from boreal.operations.restore_windows import days
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
@@ -19,7 +20,6 @@ from boreal_cli.backups import choice
 from boreal_cli.backups.archives import fingerprint, is_in_data_dir, opened
 from boreal_cli.backups.progress import progress_bar
 from boreal_cli.backups.view import IN_DATA_DIR, Report
-from boreal_cli.status_view import size
 
 _LAST_UPLOAD_S: Final = 20.0
 _POLL_S: Final = 0.2

@@ -8,11 +8,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from boreal.engines import POSTGRES
+from boreal.model.sizes import size
 from boreal.operations.printable import printable
 from boreal.operations.restore_windows import days, ends, local_time, time_text, windows_json
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.rpc.generated.replicator_pb2 import Backup, BackupListing
-from boreal_cli.status_view import size
 from boreal_cli.table import Cell, Column, Line, line, table
 
 IN_DATA_DIR: Final = (

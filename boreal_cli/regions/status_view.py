@@ -6,10 +6,11 @@ from pathlib import Path
 
 from boreal.local.cluster import where_option
 from boreal.local.command_lines import listed
+from boreal.model.sizes import size
 from boreal.names import ENGINE_TITLES
 from boreal.operations.printable import printable
 from boreal.operations.status import Json
-from boreal_cli.status_view import size, wrapped
+from boreal_cli.status_view import wrapped
 from boreal_cli.table import Cell, Column, Line, line, table
 
 _MEMBER_COLUMNS = (

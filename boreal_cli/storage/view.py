@@ -6,10 +6,11 @@ from collections.abc import Container, Sequence
 from datetime import UTC, datetime
 
 from boreal.client.storage import latest_damages, listed_nodes, state_name, step_name
+from boreal.model.sizes import size
 from boreal.operations.printable import printable
 from boreal.operations.status import Json
 from boreal.rpc.generated.fleet_pb2 import Damage, ListNodesResponse, MembershipChange, NodeSummary
-from boreal_cli.status_view import size, wrapped
+from boreal_cli.status_view import wrapped
 from boreal_cli.storage.scrub import Outcome
 from boreal_cli.table import Cell, Column, Line, line, table
 

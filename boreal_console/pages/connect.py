@@ -12,6 +12,7 @@ from boreal.local.cluster import ClusterConfig
 from boreal.model.identifiers import identifier_of, zone_of
 from boreal.model.maintenance import DEFAULT_WINDOW
 from boreal.model.plurals import counted
+from boreal.model.sizes import size
 from boreal.names import DATABASES, ENGINE_TITLES, HOST, MASTER_USER, PUBLISHED_PORT
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CustomEndpoint, InstanceSpec
 from boreal.rpc.generated.control_pb2 import ChosenSetting
@@ -20,7 +21,7 @@ from boreal_console import arns, proxies
 from boreal_console.commands import boreal
 from boreal_console.dialogs import command_box
 from boreal_console.fleet import Fleet, primary_region_of, shown_name
-from boreal_console.formatting import UNKNOWN, size
+from boreal_console.formatting import UNKNOWN
 from boreal_console.nodes import Child, Node, card, empty, node, prose, table
 from boreal_console.tab import Tab
 

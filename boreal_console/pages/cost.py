@@ -7,9 +7,9 @@ from typing import Final
 from boreal.client.durations import format_seconds
 from boreal.cost.bill import IO_OPTIMIZED, MONTH_HOURS, STANDARD, TITLES, Bill, Charges, ClusterBill
 from boreal.cost.estimate import estimate
+from boreal.model.sizes import size
 from boreal_console.charts import LINE_COLORS, legend
 from boreal_console.commands import Action, AwsCommand
-from boreal_console.formatting import size
 from boreal_console.nodes import (
     GOOD,
     IDLE,
@@ -116,7 +116,7 @@ def _usage(bill: Bill) -> Node:
             node("strong", each.name),
             format_seconds(round(each.usage.metered_s)),
             *(f"{count:,.0f}" for count in (each.usage.read_ios, each.usage.write_ios)),
-            "unknown" if each.usage.volume_bytes is None else size(each.usage.volume_bytes),
+            "unknown" if each.usage.volume_bytes is None else size(round(each.usage.volume_bytes)),
             *(f"{s / 3600:,.2f}" for s in (each.usage.acu_s, sum(each.usage.instance_s.values()))),
         ]
         for each in bill.clusters

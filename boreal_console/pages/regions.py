@@ -7,11 +7,12 @@ from __future__ import annotations
 from typing import Final
 
 from boreal.engines import POSTGRES
+from boreal.model.sizes import size
 from boreal.names import ENGINE_TITLES
 from boreal.operations.logical_slots import reported_by_primary
 from boreal.rpc.generated.regions_pb2 import GlobalClusterState, LinkState, Member, MemberState
 from boreal_console import actions
-from boreal_console.formatting import UNKNOWN, number, size
+from boreal_console.formatting import UNKNOWN, number
 from boreal_console.nodes import (
     BAD,
     GOOD,

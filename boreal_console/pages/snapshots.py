@@ -9,13 +9,14 @@ from itertools import pairwise
 
 from boreal.client.history import History, history_of
 from boreal.model.plurals import counted
+from boreal.model.sizes import size
 from boreal.operations.logical_slots import last_reported
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.types import format_lsn
 from boreal_console import actions
 from boreal_console.clone_tree import descendants
 from boreal_console.commands import Action
-from boreal_console.formatting import UNKNOWN, local_time, sentence, size
+from boreal_console.formatting import UNKNOWN, local_time, sentence
 from boreal_console.nodes import (
     BAD,
     WARNING,

@@ -7,6 +7,7 @@ from typing import Final
 
 from boreal.client.storage import latest_damages, listed_nodes, step_name
 from boreal.model.plurals import counted
+from boreal.model.sizes import size
 from boreal.rpc.generated.fleet_pb2 import (
     ListNodesResponse,
     MembershipChange,
@@ -15,7 +16,7 @@ from boreal.rpc.generated.fleet_pb2 import (
 )
 from boreal_console import storage_actions
 from boreal_console.fleet import Fleet
-from boreal_console.formatting import UNKNOWN, local_time, sentence, size
+from boreal_console.formatting import UNKNOWN, local_time, sentence
 from boreal_console.nodes import (
     BAD,
     GOOD,

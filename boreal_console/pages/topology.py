@@ -8,6 +8,7 @@ from typing import Final
 
 from boreal.client.capacity import range_of
 from boreal.model.capacity import CapacityRange
+from boreal.model.sizes import size
 from boreal.names import FIRST, ZONE_NAMES
 from boreal.quorum import SIX_WAY
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
@@ -15,7 +16,7 @@ from boreal.types import format_lsn
 from boreal_console import actions, blue_green, upgrades
 from boreal_console.commands import Action
 from boreal_console.fleet import Fleet
-from boreal_console.formatting import UNKNOWN, number, size
+from boreal_console.formatting import UNKNOWN, number
 from boreal_console.members import Condition, Instance, Members, StorageNode, members_of
 from boreal_console.nodes import BAD, GOOD, IDLE, WARNING, Node, badge, card, figure, node, offer
 from boreal_console.pages.logs import events_table
