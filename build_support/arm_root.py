@@ -18,7 +18,7 @@ from pathlib import Path
 import psutil
 
 _RELEASE = "bookworm"  # as in the container image
-_PACKAGES = "libstdc++6,libc-bin,dash,coreutils,mount,tzdata,netbase"
+_PACKAGES = "libstdc++6,libssl3,libc-bin,dash,coreutils,mount,tzdata,netbase"
 _FILES = {  # what the installation scripts would have written
     "etc/passwd": "root:x:0:0::/root:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n",
     "etc/group": "root:x:0:\nnogroup:x:65534:\n",

@@ -27,7 +27,7 @@ load_openssl(void)
 		return false;
 	library = dlopen(file, RTLD_NOW | RTLD_LOCAL);
 	if (!library)
-		die("OpenSSL cannot be loaded");
+		die("the server cannot load libssl. Install the system's: apt-get install libssl3");
 #define LOOK_UP(type, name, arguments)                                                             \
 	openssl.name = (type(*) arguments) dlsym(library, #name);                                      \
 	if (!openssl.name)                                                                             \
