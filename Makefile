@@ -36,7 +36,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 # Containers need only Docker, make and a POSIX shell. docker compose is a plugin or, on older systems, a program of its own.
 IMAGE  ?= boreal:dev
-RELEASE = $(shell sed -n 's/^__version__ = "\(.*\)"/\1/p' boreal/__init__.py)
+RELEASE = $(lastword $(shell grep '^__version__ = ' boreal/__init__.py | tr -d '"'))
 WHEELS := deploy/wheels
 DOWNLOAD_BUILDS = $(BIN)/python -m boreal.local.install_builds --download-only deploy/builds $(ENGINE_VERSIONS)
 SECRETS ?= deploy/secrets
