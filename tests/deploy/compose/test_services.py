@@ -41,7 +41,8 @@ def test_a_clone_has_an_instance_of_its_own(running: Running) -> None:
         assert cluster.query(f"select sum(n) from cloned where ctid in ({rows})", dev) == [(40,)]
         url = "http://localhost:9101/metrics"
         asking = f"from urllib.request import urlopen; print(urlopen('{url}').read().decode())"
-        metrics = docker("exec", f"{cluster.prefix}dev", "python3", "-c", asking)
+        direct = "--env=no_proxy=localhost"  # the stack's containers have a dead proxy
+        metrics = docker("exec", direct, f"{cluster.prefix}dev", "python3", "-c", asking)
         assert re.search(r"\nboreal_page_direct_requests_total [1-9]", metrics), "no direct read"
         cluster.query("drop table cloned", dev)
         assert cluster.query("select sum(n) from cloned") == [(200_000,)]
