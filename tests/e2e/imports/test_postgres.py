@@ -535,7 +535,7 @@ def test_the_check_compares_settings_with_the_new_clusters_defaults(fleet, name)
 
 @pytest.mark.long
 def test_a_cluster_of_18_takes_what_16_lacks(fleet, name):
-    with running_source(18) as source:
+    with running_source(18, max_prepared_transactions="0") as source:
         source.server.run(
             "create role clerk",
             "create database shop template template0 locale_provider builtin builtin_locale 'C'",
