@@ -125,10 +125,10 @@ def test_readers_also_stay_up_through_local_failovers_and_restart_for_settings(m
         first.boreal("kill", first.writer_name())
         tick(first)
         assert first.query(SLOTS) == []
-    first.boreal("settings", "max_connections=150")
+    first.boreal("settings", "max_prepared_transactions=15")
     for name in (*first.reader_names(), first.writer_name()):  # any may be the next writer
         first.boreal("restart", name)
-    second.await_rows("show max_connections", [("150",)], across_restarts=True)
+    second.await_rows("show max_prepared_transactions", [("15",)], across_restarts=True)
 
 
 @pytest.mark.long
