@@ -45,6 +45,8 @@ COMPOSE  = COMPOSE_PROJECT_NAME=$(PROJECT) \
            $(shell docker compose version >/dev/null 2>&1 && echo docker compose || echo docker-compose) \
            --file deploy/docker-compose.yml $(COMPOSE_FILES)
 PROJECT = $(or $(COMPOSE_PROJECT_NAME),$(shell deploy/compose-project.sh))
+# Compose 1 gives up after a minute, which a busy machine can need to publish the endpoints' ports.
+export COMPOSE_HTTP_TIMEOUT ?= 300
 # Only Linux has further loopback addresses: see deploy/docker-compose.addresses.yml.
 ifneq ($(shell uname -s),Linux)
 export BOREAL_ADDRESSES ?= one
