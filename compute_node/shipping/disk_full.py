@@ -8,13 +8,13 @@ never shortens it.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, NoReturn, Protocol
 
 from boreal.concurrency.tasks import TaskGroup
 from boreal.errors import BorealError, StaleEpoch
 from boreal.observability import logs
-from boreal.types import KEPT_BUNDLES, Lsn, format_lsn
+from boreal.types import KEPT_BUNDLES, Lsn, RelationFork, format_lsn
 from compute_node.shipping.bundle_scheduler import BundleScheduler
 from compute_node.shipping.shipper import Shipper
 from compute_node.storage.volume_client import VolumeClient
@@ -61,6 +61,27 @@ class ServerSteps:
         """Make the server write some WAL, for an engine in which taking a bundle writes none."""
 
 
+class DroppedData:
+    """Measures what clients have dropped, from successive lists of a database's forks.
+
+    A fork counts with the largest size that it was seen to have. Autovacuum truncates a table that
+    a failed statement has filled, but the history keeps those pages until the table is dropped.
+    """
+
+    def __init__(self) -> None:
+        self._peaks: dict[RelationFork, int] = {}
+
+    def blocks(self, sizes: Mapping[RelationFork, int], *, has_dropped: bool) -> int:
+        """Take the present sizes in blocks, and return those of the forks that are gone.
+
+        Unless a client `has_dropped` something, such forks are forgotten: a rollback or a purge
+        removed them, which is not the user's request.
+        """
+        gone = {fork: n for fork, n in self._peaks.items() if has_dropped and fork not in sizes}
+        self._peaks = gone | {fork: max(n, self._peaks.get(fork, 0)) for fork, n in sizes.items()}
+        return sum(gone.values())
+
+
 class DiskFullHandler:
     """A writer's task that refuses writes while storage is full, and reclaims dropped data."""
 
@@ -79,9 +100,8 @@ class DiskFullHandler:
         self._server = server
         self._full = asyncio.Event()
         self._measured_at = Lsn(0)
-        self._size_bytes = 0
-        self._peak_bytes = 0
-        """The database's size before the drops whose space has not been reclaimed yet."""
+        self._sizes: Mapping[RelationFork, int] = {}
+        self._dropped = DroppedData()
         self._settled_drops = 0
         self._bundles_due = 0
         self._reclaims = False
@@ -118,7 +138,7 @@ class DiskFullHandler:
 
     async def _make_room(self) -> None:
         """Return once writes are accepted, and what was dropped meanwhile has been reclaimed."""
-        self._measured_at, self._peak_bytes, self._bundles_due = Lsn(0), 0, _BUNDLES
+        self._measured_at, self._dropped, self._bundles_due = Lsn(0), DroppedData(), _BUNDLES
         # The drop itself can end the shortage, by way of the instance's cache.
         last_steps = _BUNDLES
         while last_steps or self._bundles_due:
@@ -127,9 +147,9 @@ class DiskFullHandler:
         self._settled_drops = self._gate.drops
 
     async def _step(self) -> None:
-        if await self._has_shrunk():
+        if await self._has_dropped_enough():
             await self._server.purge_logs()
-            self._settled_drops, self._peak_bytes = self._gate.drops, 0
+            self._settled_drops, self._dropped = self._gate.drops, DroppedData()
             self._bundles_due, self._reclaims = _BUNDLES, True
             self._shipper.set_reclaim_lsn(self._shipper.vdl)
             _log.warning(
@@ -145,16 +165,13 @@ class DiskFullHandler:
             self._reclaims = False
             self._shipper.set_reclaim_lsn(Lsn(0))  # the nodes' fast path does not take it
 
-    async def _has_shrunk(self) -> bool:
-        """Whether clients' drops have shrunk the database by `_MIN_DROPPED_BYTES` from its peak."""
+    async def _has_dropped_enough(self) -> bool:
+        """Whether clients have dropped `_MIN_DROPPED_BYTES` that are not reclaimed yet."""
         if (vdl := self._shipper.vdl) != self._measured_at:
-            blocks = sum((await self._storage.list_relations(vdl)).values())
-            self._size_bytes = blocks * self._storage.engine.pages.page_bytes
-            self._measured_at = vdl
-        if self._gate.drops == self._settled_drops:
-            self._peak_bytes = 0  # a rollback or a purge is not the user's request
-        self._peak_bytes = max(self._peak_bytes, self._size_bytes)
-        return self._peak_bytes - self._size_bytes >= _MIN_DROPPED_BYTES
+            self._sizes, self._measured_at = await self._storage.list_relations(vdl), vdl
+        has_dropped = self._gate.drops != self._settled_drops
+        blocks = self._dropped.blocks(self._sizes, has_dropped=has_dropped)
+        return blocks * self._storage.engine.pages.page_bytes >= _MIN_DROPPED_BYTES
 
 
 async def _attempt(step: Callable[[], Awaitable[None]]) -> None:

@@ -127,6 +127,8 @@ def test_a_statement_fills_the_disk_and_dropping_tables_frees_it(disk, clusters)
     with disk.filled(leaving_mib=100):  # or a checkpoint could free enough local WAL
         for cluster, (rows, _) in before.items():
             assert_only_reads(cluster, rows)
+        size = "select pg_relation_size('big')"
+        until(lambda: postgres.query(size) == [(0,)], "autovacuum to truncate the failed insert")
         for cluster in reversed(clusters):
             cluster.query("drop table big")
     for cluster, (rows, starts) in before.items():
