@@ -99,6 +99,21 @@ def stack(image):
         stack.compose("down", "--volumes")
 
 
+@pytest.fixture(scope="class")
+def tour(stack):
+    """The output of the README's tour, which adds a reader and kills the writer."""
+    readme = (REPOSITORY / "README.md").read_text()
+    _activate, *commands = re.findall(r"```console\n(.*?)```", readme, re.DOTALL)[1].splitlines()
+    program = shlex.quote(str(Path(sys.executable).with_name("aws")))
+    script = (
+        f'boreal() {{ docker exec {stack.container} boreal "$@"; }}',
+        f'aws() {{ {program} --endpoint-url "${{AWS_ENDPOINT_URL:?}}" "$@"; }}',
+        "export AWS_EC2_METADATA_DISABLED=true",
+        *(line.removeprefix("$ ") for line in commands),
+    )
+    return run(["bash", "-e", "-c", "\n".join(script)], timeout_s=600)
+
+
 class TestCompose:
     """A class, so that its container is gone before the next test starts one."""
 
@@ -112,23 +127,14 @@ class TestCompose:
         assert password not in docker("logs", stack.container)
         assert set(re.findall(r"-> (\S+):", docker("port", stack.container))) == {"127.0.0.1"}
 
-    def test_the_readmes_tour(self, stack):
-        readme = (REPOSITORY / "README.md").read_text()
-        _activate, *tour = re.findall(r"```console\n(.*?)```", readme, re.DOTALL)[1].splitlines()
-        program = shlex.quote(str(Path(sys.executable).with_name("aws")))
-        script = (
-            f'boreal() {{ docker exec {stack.container} boreal "$@"; }}',
-            f'aws() {{ {program} --endpoint-url "${{AWS_ENDPOINT_URL:?}}" "$@"; }}',
-            "export AWS_EC2_METADATA_DISABLED=true",
-            *(line.removeprefix("$ ") for line in tour),
-        )
-        said = run(["bash", "-e", "-c", "\n".join(script)], timeout_s=600)
-        assert '"DBClusterIdentifier": "dev"' in said
+    def test_the_readmes_tour(self, stack, tour):
+        assert '"DBClusterIdentifier": "dev"' in tour
         for where in ((), ("--reader",), ("--cluster=dev",)):
             assert query(stack.boreal("dsn", *where), "select id from orders") == [(42,)]
         stack.boreal("drop", "dev", "--yes")
 
     @pytest.mark.long
+    @pytest.mark.usefixtures("tour")
     def test_the_rehearsal_port_stays_with_the_writer_that_the_tour_killed(self, stack):
         port = stack.variables["BOREAL_REHEARSAL_PORT"]
         dsn = psycopg.conninfo.make_conninfo(stack.boreal("dsn"), port=port)
@@ -136,8 +142,8 @@ class TestCompose:
         assert query(dsn, who) == [("db-1", True)]
 
     @pytest.mark.long
+    @pytest.mark.usefixtures("tour")
     def test_the_aws_api_reports_only_what_the_host_reaches(self, stack, tmp_path):
-        """After the tour, which adds a reader."""
         query(stack.boreal("dsn"), CREATE_USER["postgres"])
         with closing(Account(stack.boreal("aws-env")).client("rds")) as rds:
             endpoints = stack.reported_endpoints(rds, tmp_path)
@@ -178,6 +184,7 @@ class TestCompose:
         assert stack.boreal("aws-env") == keys
 
     @pytest.mark.long
+    @pytest.mark.usefixtures("tour")
     def test_the_hosts_network_has_every_endpoint(self, stack, tmp_path):
         docker("rm", "--force", stack.container)
         stack.file = "compose.host.yaml"
