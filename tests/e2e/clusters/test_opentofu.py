@@ -105,6 +105,7 @@ def test_apply_plan_and_destroy(exports, subscriber, tofu):
     assert not account.client("iam").list_users()["Users"]
 
 
+@pytest.mark.expects("failover")  # `destroy` may delete the writer before the reader
 def test_the_modules_for_a_vpc_a_cluster_and_a_proxy_work_beside_moto(cluster, tmp_path):
     (port,) = free_ports(1)
     account = Account(cluster.boreal("aws-env"))
