@@ -62,6 +62,8 @@ _USUAL_LIBRARIES: Final = ("pg_cron", "pg_hint_plan", "pg_partman_bgw", "pgaudit
 """The libraries whose parameters a group has even if it does not preload them. Another group of the
 cluster may do that, or a later call.
 """
+_TRUSTED_PLUGINS: Final = "output_plugin_libraries"
+"""A setting of recent builds. Boreal's extension adds wal2json to its default."""
 _STATIC_ON_AURORA: Final = ("cron.log_run", "cron.log_statement")
 _ONLY_RAISED: Final = {*settings.LEAST, "max_prepared_transactions"} - {"max_connections"}
 _KEPT_HIGHER: Final = " A value below what the cluster has had changes nothing."
@@ -136,6 +138,8 @@ class PostgresParameters:
             **defaults_of(self.major, values),
             settings.PRELOADED: ",".join(settings.preloaded(binaries, "")),
         }
+        if plugins := known.get(_TRUSTED_PLUGINS):
+            defaults[_TRUSTED_PLUGINS] = f"{plugins.default}, wal2json"
         listed = {name: _parameter(known[name], defaults) for name in sorted(known)}
         if lacking := settings.left_out(binaries, values.get(settings.PRELOADED, "")):
             note = f"Libraries to preload. These change nothing here: {', '.join(lacking)}."
