@@ -35,7 +35,7 @@ def applications(cluster, remedy, **rehearsal):
             options = Rehearsal(handover=handover, **rehearsal)
             endpoints = stack.enter_context(private_endpoints(cluster.config, options))
             for ports, parameter in ((plain, ""), (corrected, remedy)):
-                started = application(endpoints.url, parameter, endpoints.environment)
+                started = application(endpoints.url, parameter, endpoints.variables)
                 ports.append(stack.enter_context(started))
         yield plain, corrected
 

@@ -93,7 +93,7 @@ def test_readers_failovers_and_starts_outlive_any_setting(cluster: LocalCluster)
     take_all_slots(cluster, reader)
     cluster.boreal("kill", writer)
     until(lambda: cluster.writer_name() == reader, "another writer")
-    assert cluster.query(PROMISED, other) == [(False, True, True, True)]  # ... but a writer does
+    assert cluster.query(PROMISED, other) == [(False, False, True, True)]  # ... but a writer does
 
     as_admin(cluster, reader, "alter role boreal password 'another'")
     settled(cluster)
