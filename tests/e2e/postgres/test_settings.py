@@ -144,9 +144,9 @@ def test_bad_settings_are_left_out_by_either_route(cluster: LocalCluster) -> Non
     reader = cluster.reader_names()[0]
     SettingsStore(cluster.directory / CONTROL).change({**bad, **good})
     cluster.boreal("restart", CONTROL)
-    given = ("SYNCHRONOUS_standby_names=", "fsync=on", "max_prepared_transactions=0200")
+    given = ("SYNCHRONOUS_standby_names=", "fsync=on", "max_locks_per_transaction=0200")
     cluster.restart_with(reader, *(f"--setting={each}" for each in given))
-    expected = {"app.path": good["app.path"], "work_mem": "2MB", "max_prepared_transactions": "128"}
+    expected = {"app.path": good["app.path"], "work_mem": "2MB", "max_locks_per_transaction": "128"}
     expected |= {"synchronous_standby_names": "boreal_storage", "fsync": "off"}
     for name, value in expected.items():
         until(partial(_shows, cluster, reader, name, value), name)
