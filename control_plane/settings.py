@@ -46,6 +46,8 @@ async def change_settings(
     chosen.change(request.set, request.reset)
     if changes:
         _log.info("settings changed", set=dict(request.set), reset=list(request.reset))
+    # Aurora accepts a lower value too, so it is listed as not in force but is not refused.
+    problems |= {state.name: state.kept_higher for _, state in states if state.kept_higher}
     pending = [(instance, state.name) for instance, state in states if state.awaits_restart]
     return control_pb2.ChangeSettingsResponse(
         settings=[

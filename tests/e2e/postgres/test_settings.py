@@ -136,6 +136,13 @@ def test_a_restart_is_pending_while_it_would_change_something(cluster: LocalClus
     assert pending("shared_preload_libraries=vector") == set()
 
 
+def test_a_value_below_the_minimum_is_stored_and_listed_as_not_in_force(cluster) -> None:
+    for _ in range(2):  # as Terraform may send a stored value again
+        cluster.boreal("settings", "max_wal_senders=5")
+    until(lambda: "can only be raised" in cluster.boreal("settings", "--json"), "the report")
+    assert "can only be raised" not in cluster.boreal("settings", "--reset=max_wal_senders")
+
+
 @pytest.mark.long
 def test_bad_settings_are_left_out_by_either_route(cluster: LocalCluster) -> None:
     """Stored by a release that did not check them, or given to the instance itself."""
@@ -181,6 +188,3 @@ def test_what_waits_for_a_restart_comes_one_by_one(cluster: LocalCluster) -> Non
     await_replay(cluster)
     assert cluster.query("select n from written", cluster.reader_dsn) == [(2,)]
     assert "at least 20" in cluster.boreal("settings", "max_connections=19", check=False)
-    cluster.boreal("settings", "max_wal_senders=5")
-    until(lambda: "can only be raised" in cluster.boreal("settings", "--json"), "the report")
-    cluster.boreal("settings", "--reset=max_wal_senders")

@@ -75,6 +75,7 @@ class Intruder(Enum):
 
 # --- gRPC ----------------------------------------------------------------------------------------
 
+_THIS_RELEASE = ("grpc.primary_user_agent", f"boreal/{__version__}")
 Call = Callable[[aio.Channel], Awaitable[Any]]
 _EVERY_SERVICE: Mapping[str, Call] = {
     "Control": lambda channel: control_pb2_grpc.ControlStub(channel).GetStatus(
@@ -131,8 +132,7 @@ def channel_of(
     if who is Intruder.PLAIN:
         return aio.insecure_channel(address)
     own = Identity.load(cluster.config.fleet.command_tls_dir).channel_credentials()
-    options = [("grpc.ssl_target_name_override", PEER_NAME)]
-    options.append(("grpc.primary_user_agent", f"boreal/{__version__}"))
+    options = [("grpc.ssl_target_name_override", PEER_NAME), _THIS_RELEASE]
     shown = credentials(cluster, foreign, who) if who else own
     return aio.secure_channel(address, shown, options=options)
 
@@ -307,7 +307,7 @@ def test_it_is_turned_off_on_purpose_only(cluster: LocalCluster) -> None:
     assert cluster.config.fleet.insecure
 
     async def asked() -> str:
-        async with aio.insecure_channel(cluster.config.control_address) as channel:
+        async with aio.insecure_channel(cluster.config.control_address, [_THIS_RELEASE]) as channel:
             return str((await _EVERY_SERVICE["Control"](channel)).writer)
 
     assert asyncio.run(asked()) in cluster.instances

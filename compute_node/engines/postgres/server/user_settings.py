@@ -222,12 +222,8 @@ class UserSettings:
         chosen = {name: known[name] for name in names if name in known} | dict(proposed)
         validation = present if chosen == known else await self._validate(chosen, self._defaults)
         least = {**LEAST, **needed(self._config.pgdata)}
-        # The control plane refuses a change for any problem, and Aurora accepts lower values.
-        problems = {
-            **validation.problems,
-            **({} if proposed else _lowered(chosen, validation, least)),
-        }
-        for name, why in validation.problems.items():
+        problems = validation.problems
+        for name, why in problems.items():
             displaced = name in present.accepted and name not in validation.accepted
             if name in chosen and (displaced or chosen[name] != known.get(name)):
                 raise BadUsage(why)
@@ -253,6 +249,8 @@ class UserSettings:
                 )
         for name, why in problems.items():
             states[name].problem = why
+        for name, why in _lowered(chosen, validation, least).items():
+            states[name].kept_higher = why
         return [states[name] for name in sorted(states)]
 
     async def _after_restart(
