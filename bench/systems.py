@@ -260,6 +260,12 @@ class StockQuorum(_Stock):
         return int(rows[0][0])
 
 
+def _stock_options(engine: str) -> list[str]:
+    """The options that give a new cluster the engine's own defaults, as the stock servers have."""
+    settings = [f"--setting={x}={y}" for x, y in former_defaults.migrated(engine, {}).items()]
+    return [*settings, f"--locale={locales.DEFAULT}"] if engine == POSTGRES else settings
+
+
 class Boreal:
     """A local Boreal cluster, managed through the `boreal` command.
 
@@ -310,16 +316,17 @@ class Boreal:
     def start(self) -> None:
         if self._target is not None:  # two systems may be one cluster
             return
-        # The stock servers that it is compared with have PostgreSQL's and MySQL's own defaults.
         engine = MYSQL if any(MYSQL in each for each in self._options) else POSTGRES
-        stock = [f"--setting={x}={y}" for x, y in former_defaults.migrated(engine, {}).items()]
-        locale = [f"--locale={locales.DEFAULT}"] if engine == POSTGRES else []
-        self.command("up", "--port", str(free_ports(1)[0]), *stock, *locale, *self._options)
+        self.command("up", "--port", str(free_ports(1)[0]), *_stock_options(engine), *self._options)
         if self._by_tcp:
             self.restart_by_tcp(self.writer()["name"])
         config = cluster.load(self._directory)
         self._target = Target.parse(config.dsn)
         self._direct_target = Target.parse(config.instance_dsn(self.writer()["name"]))
+
+    def create(self, name: str, engine: str, *options: str) -> None:
+        """Add a cluster to the fleet."""
+        self.command("create", name, f"--engine={engine}", *_stock_options(engine), *options)
 
     @property
     def dsn(self) -> str:

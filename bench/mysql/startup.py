@@ -16,6 +16,7 @@ from bench.harness import log
 from bench.load import Target
 from bench.mysql import sysbench
 from bench.systems import Boreal
+from boreal.engines import MYSQL
 from boreal.errors import ProcessFailed
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
@@ -34,7 +35,7 @@ def measure(boreal: Boreal, *, mib: int, rounds: int) -> dict[str, Any]:
     rows = {_EMPTY: 1, _LARGE: mib * 2**20 // sysbench.ROW_BYTES // _TABLES}
     for name, count in rows.items():
         log(f"loading {_TABLES * count:,} rows into the cluster {name}")
-        boreal.command("create", name, "--engine=mysql", "--pause-after=0")
+        boreal.create(name, MYSQL, "--pause-after=0")
         target = Target.parse(_config(boreal, name).dsn)
         sysbench.fill(target, sysbench.Tables(count=_TABLES, rows=count))
     ((size,),) = retrying(_config(boreal, _LARGE).dsn, lambda session: session.run(_SIZE))

@@ -74,9 +74,9 @@ class Fleet:
 
     def create(self, name: str, capacity: CapacityRange | None, pause_after_s: int = 0) -> Measured:
         """Create a cluster in the fleet. Without a `capacity` its instance is unlimited."""
-        options = [f"--engine={self.engine}", f"--pause-after={pause_after_s}"]
+        options = [f"--pause-after={pause_after_s}"]
         options += [f"--capacity={capacity}"] if capacity else []
-        self.first.command("create", name, *options)
+        self.first.create(name, self.engine, *options)
         config = cluster.load(cluster.directory_of(self.first.directory, name))
         return Measured(config, self.control)
 
