@@ -1,5 +1,5 @@
 """Goal: a heap and B-tree load costs Boreal no more log than stock PostgreSQL writes for
-logical replication without full-page images: within 2 %.
+physical replication without full-page images: within 2 %.
 
 Method: the same transactions, one client, the same seed, on a stock PostgreSQL without full-page
 writes, and on one with every setting of Boreal's writer that bears on the WAL.
@@ -69,7 +69,7 @@ def _position(server: StockPostgres) -> int:
 def test_the_log_is_as_small_as_stocks(tmp_path: Path) -> None:
     production = _production_settings(tmp_path, laid_out())
     assert "wal_consistency_checking" not in production
-    stock = _log_written({"full_page_writes": "off", "wal_level": "logical"})
+    stock = _log_written({"full_page_writes": "off", "wal_level": "replica"})
     ours = _log_written(production)
     print(f"{_TRANSACTIONS} transactions: {stock} bytes of log on stock, {ours} on Boreal")
     assert stock > _TRANSACTIONS * 300
