@@ -16,6 +16,8 @@ from tests.kubernetes.api_server import APPS, CORE, RESOURCES
 from tests.support.waiting import until
 
 SMALL, LARGE = CapacityRange.parse("0.5:4"), CapacityRange.parse("0.5:8")
+_SMALLER_THAN_MAIN = pytest.mark.expects("restart", matching="lower than on the writer")
+"""A small clone restarts once, when it replays the WAL record with main's max_connections."""
 
 
 def pod(asked, granted=None):
@@ -69,6 +71,7 @@ async def test_resizes_are_rate_limited_retried_and_given_up_when_refused():
 
 
 @pytest.mark.long
+@_SMALLER_THAN_MAIN
 @pytest.mark.parametrize(("before", "after"), [(2, 1), (1, 2)])
 def test_a_resource_changes_its_range_without_a_restart(k8s, before, after):
     """Requests shrink with the limits, but grow only `INTERVAL_S` after them."""
@@ -134,6 +137,7 @@ def test_main_becomes_serverless_and_back_without_a_restart(k8s):
 
 
 @pytest.mark.long
+@_SMALLER_THAN_MAIN
 def test_a_pod_that_cannot_be_resized_is_replaced_for_a_new_maximum(k8s):
     def is_refused():
         try:
