@@ -50,14 +50,17 @@ def former_statefulset(db, resource):
 
 @pytest.mark.long
 def test_a_resource_and_its_pods_are_adopted_without_a_restart(k8s):
-    k8s.query("boreal-writer", "create table before_upgrade as select 1")
+    k8s.apply("source", engineVersion="16")  # that release had no other major
+    k8s.wait_serving("source", "source-db-1")
+    k8s.query("source-writer", "create table before_upgrade as select 1")
     scale_down(k8s, "deployment/operator", "operator-")
-    k8s.catalog(lambda catalog: catalog.create(ClusterSpec(name="old", origin={"source": "main"})))
+    clone = ClusterSpec(name="old", origin={"source": "source"})
+    k8s.catalog(lambda catalog: catalog.create(clone))
     scale_down(k8s, "statefulset/control", "control-")
     k8s.kubectl("delete", "statefulset/old-db", "--ignore-not-found")
 
     settings = {"work_mem": "7MB", "app.text": "$(A)"}
-    origin = {"from": {"cluster": "main"}}
+    origin = {"from": {"cluster": "source"}}
     k8s.apply("old", settings=settings, resources={"limits": {"memory": "3Gi"}}, **origin)
     finalizer = {"metadata": {"finalizers": ["boreal.dev/drop"]}}
     resource = k8s.api.request("PATCH", f"{RESOURCES}/old", finalizer)
@@ -87,5 +90,6 @@ def test_a_resource_and_its_pods_are_adopted_without_a_restart(k8s):
     assert is_adopted_unchanged()
     asked = "select *, current_setting('app.text') from before_upgrade"
     assert k8s.query("old-writer", asked) == [(1, "$(A)")]
-    k8s.kubectl("delete", "borealcluster/old")
-    k8s.wait_gone("old")
+    for name in ("old", "source"):
+        k8s.kubectl("delete", f"borealcluster/{name}")
+        k8s.wait_gone(name)

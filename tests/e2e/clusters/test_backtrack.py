@@ -20,6 +20,7 @@ from boreal.urls import with_database
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.disks import whole
 from tests.e2e.local import LocalCluster
+from tests.e2e.roles import settled
 
 READERS = 1
 
@@ -123,6 +124,7 @@ def test_a_hundred_times(cluster: LocalCluster) -> None:
         done += commits(cluster, name, range(100 * stretch, 100 * (stretch + 1)))
         if stretch % 2:
             cluster.boreal("failover")
+            settled(cluster)  # the former writer is the next one's target
         else:
             cluster.take_bundle()
     with load(cluster):
