@@ -194,10 +194,11 @@ def test_a_higher_maximum_awaits_a_restart_and_a_provisioned_reader_follows(clus
     assert connections(second) == 1802
     until(lambda: second not in pending(), "no pending restart")
     cluster.boreal("failover")
-    until(lambda: connections(first) >= 1802, "the provisioned reader to follow")
     cluster.query("create table followed ()")
     found = "select to_regclass('followed') is not null"
-    until(lambda: cluster.query(found, cluster.dsn_of(first)) == [(True,)], "replay")
+    replayed = partial(cluster.query, found, cluster.dsn_of(first), across_restarts=True)
+    until(lambda: replayed() == [(True,)], "the provisioned reader to follow")
+    assert connections(first) == 901  # its further slots are for replay only
 
 
 @pytest.mark.long
