@@ -108,8 +108,9 @@ async def interrupted(
     server: StockPostgres, session: psycopg.Connection, statement: str, function: str
 ) -> BaseException | None:
     """Interrupt a statement's wait with a function, let the quorum return, and return its error."""
-    waits = "select count(*) from pg_stat_activity where wait_event = 'SyncRep'"
     pid, notices = session.info.backend_pid, []
+    # An earlier test's backend may wait too, for the drop of its temporary table.
+    waits = f"select count(*) from pg_stat_activity where wait_event = 'SyncRep' and pid = {pid}"
     session.add_notice_handler(lambda notice: notices.append(notice.message_primary))
     commit = execute(session, statement)
     try:
