@@ -75,7 +75,8 @@ class ComputeService(compute_pb2_grpc.ComputeServicer):
         found = await agent.engine.describe_settings(
             agent.instance, request.proposed, request.names
         )
-        return compute_pb2.DescribeSettingsResponse(settings=found)
+        has_applied = agent.engine.has_applied(agent.instance, dict(request.proposed))
+        return compute_pb2.DescribeSettingsResponse(settings=found, unapplied=not has_applied)
 
     async def ListHotPages(
         self, request: compute_pb2.ListHotPagesRequest, context: _Context

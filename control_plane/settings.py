@@ -20,8 +20,6 @@ describe a cluster, which must not hang with one instance.
 
 _log = logs.Log()
 
-_Settings = list[compute_pb2.SettingState]
-
 
 async def change_settings(
     chosen: SettingsStore,
@@ -39,7 +37,7 @@ async def change_settings(
     answered = {
         name: found for name, found in zip(alive, answers, strict=True) if found is not None
     }
-    states = [(name, state) for name, found in answered.items() for state in found]
+    states = [(name, state) for name, found in answered.items() for state in found.settings]
     problems = {state.name: state.problem for _, state in states if state.problem}
     for name in {name.lower() for name in request.set} & problems.keys():
         raise BadUsage(problems[name])  # the same bad value is stored already
@@ -60,6 +58,7 @@ async def change_settings(
             for name, value in sorted(chosen.settings.items())
         ],
         pending_restart=sorted({instance for instance, _ in pending}),
+        unapplied=sorted(name for name, found in answered.items() if found.unapplied),
     )
 
 
@@ -80,7 +79,7 @@ def admissible(settings: Mapping[str, str], engine: str) -> dict[str, str]:
 
 async def _ask(
     instance: control_pb2.InstanceStatus, settled: Mapping[str, str], changes: bool
-) -> _Settings | None:
+) -> compute_pb2.DescribeSettingsResponse | None:
     """Ask an instance to check the proposed settings; return None if it does not answer.
 
     It gets all values, because the last change may not have reached it by heartbeat yet.
@@ -91,7 +90,7 @@ async def _ask(
         stub = compute_pb2_grpc.ComputeStub(channel)
         try:
             with calling(name, "DescribeSettings"):
-                answer = await stub.DescribeSettings(
+                return await stub.DescribeSettings(
                     request, timeout=_ANSWER_S if changes else _LISTING_S
                 )
         except Refused as error:
@@ -101,4 +100,3 @@ async def _ask(
         except BorealError as error:
             _log.info("an instance does not report its settings", instance=name, why=error.message)
             return None
-    return list(answer.settings)

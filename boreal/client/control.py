@@ -150,10 +150,16 @@ class ControlClient:
 
     async def pending_restart(self) -> Sequence[str]:
         """The instances that have changed settings which take effect only at a restart."""
+        return (await self._list_settings(_DEADLINE_S)).pending_restart
+
+    async def unapplied_settings(self) -> Sequence[str]:
+        """The serving instances that have not applied the last change of settings yet."""
+        return (await self._list_settings(_SETTINGS_DEADLINE_S)).unapplied
+
+    async def _list_settings(self, timeout_s: float) -> control_pb2.ChangeSettingsResponse:
         request = control_pb2.ChangeSettingsRequest(cluster=self.cluster)
         with calling(CONTROL, "ChangeSettings"):
-            answer = await self._control.ChangeSettings(request, timeout=stretched_s(_DEADLINE_S))
-        return answer.pending_restart
+            return await self._control.ChangeSettings(request, timeout=stretched_s(timeout_s))
 
     async def events(self, after: int = 0) -> Sequence[control_pb2.Event]:
         """List the cluster's events that follow the one with the id `after`, oldest first."""

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping, Sequence
 
 from boreal.client.control import Place, connect, of_control_plane
+from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.engines import POSTGRES, lookup
 from boreal.engines.postgres.binaries import find_binaries
 from boreal.engines.postgres.settings import check
+from boreal.errors import NotNow
 from boreal.local.cluster import ClusterConfig
 from boreal.local.fleet import ENGINE
 from boreal.operations.engine_choice import engine_of, first_postgres
@@ -17,15 +20,31 @@ from boreal.operations.up_options import UpOptions
 from boreal.rpc.generated import control_pb2
 from boreal.system.files import make_public_directory
 
+_APPLIED_WITHIN_S = 30.0
+_POLL_S = 0.2
+
 
 async def change(
     place: Place, chosen: Mapping[str, str], reset: Sequence[str] = ()
 ) -> Sequence[control_pb2.ChosenSetting]:
     """Have the control plane set and reset some of a cluster's settings; return all that users have
     chosen.
+
+    A change reaches the instances by heartbeat, so this waits until each serving one has it.
     """
     async with resumed(place), connect(place) as remote:
-        return await of_control_plane(remote.change_settings(chosen, reset), place)
+        listed = await of_control_plane(remote.change_settings(chosen, reset), place)
+        timeout = LoadAwareTimeout(_APPLIED_WITHIN_S)
+        while (chosen or reset) and (
+            late := await of_control_plane(remote.unapplied_settings(), place)
+        ):
+            if timeout.is_over():
+                raise NotNow(
+                    f"the settings are stored, but not yet applied by {', '.join(late)}. "
+                    f"See `boreal logs {late[0]}`"
+                )
+            await asyncio.sleep(_POLL_S)
+        return listed
 
 
 async def change_typed(

@@ -286,6 +286,10 @@ class Engine(ABC):
         await self.apply_settings(chosen)
 
     @abstractmethod
+    def has_applied(self, instance: Instance | None, chosen: Mapping[str, str]) -> bool:
+        """Whether new sessions get the valid dynamic settings among `chosen`, and no older ones."""
+
+    @abstractmethod
     async def describe_settings(
         self, instance: Instance | None, proposed: Mapping[str, str], names: Collection[str]
     ) -> list[compute_pb2.SettingState]:

@@ -2019,21 +2019,27 @@ class ChangeSettingsResponse(_message.Message):
 
     SETTINGS_FIELD_NUMBER: _builtins.int
     PENDING_RESTART_FIELD_NUMBER: _builtins.int
+    UNAPPLIED_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def settings(self) -> _containers.RepeatedCompositeFieldContainer[Global___ChosenSetting]: ...
     @_builtins.property
     def pending_restart(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """instances that a restart would change, also by a reset"""
 
+    @_builtins.property
+    def unapplied(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """instances whose server has not been given these settings yet"""
+
     def __init__(
         self,
         *,
         settings: _abc.Iterable[Global___ChosenSetting] | None = ...,
         pending_restart: _abc.Iterable[_builtins.str] | None = ...,
+        unapplied: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["pending_restart", b"pending_restart", "settings", b"settings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["pending_restart", b"pending_restart", "settings", b"settings", "unapplied", b"unapplied"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -76,6 +76,10 @@ class MysqlEngine(Engine):
         self._settings.reconfigure(self.config)
         self._settings.take(chosen, self.capacity)
 
+    def has_applied(self, instance: Instance | None, chosen: Mapping[str, str]) -> bool:
+        """Whether the server's global variables were last set from `chosen`."""
+        return instance is not None and chosen == self._settings.last_applied
+
     async def describe_settings(
         self, instance: Instance | None, proposed: Mapping[str, str], names: Collection[str]
     ) -> list[compute_pb2.SettingState]:

@@ -95,6 +95,14 @@ class PostgresEngine(Engine):
         await self.apply_settings(chosen)
         await self._settings.wait_for_trial()
 
+    def has_applied(self, instance: Instance | None, chosen: Mapping[str, str]) -> bool:
+        """Whether `chosen` was validated, and the server was told to reload the result."""
+        return (
+            isinstance(instance, PostgresInstance)
+            and self._settings.has_validated(chosen)
+            and instance.settings == self._settings.accepted
+        )
+
     async def describe_settings(
         self, instance: Instance | None, proposed: Mapping[str, str], names: Collection[str]
     ) -> list[compute_pb2.SettingState]:

@@ -99,7 +99,8 @@ class PostgresInstance(Instance):
         config = self._config = replace(config, settings=settings.accepted)
         self._binaries = binaries
         self._user_settings = settings
-        self._settings = config.settings
+        self.settings = config.settings
+        """The user settings that the server was last given, or will be once it has started."""
         self._spec = spec
         self._storage = spec.storage
         self._incarnation = spec.incarnation
@@ -224,8 +225,8 @@ class PostgresInstance(Instance):
             self._roles.context.capacity.set_bounds(view.capacity)
         if self._roles.reader:
             self._roles.reader.update(view)
-        if (settings := self._user_settings.accepted) != self._settings:
-            self._settings = settings
+        if (settings := self._user_settings.accepted) != self.settings:
+            self.settings = settings
             if self._roles.context:
                 self.postgres.configure(settings)
         if self._roles.writer:
@@ -351,8 +352,8 @@ class PostgresInstance(Instance):
             on_fenced=self._on_fenced,
             trim_wal_buffer=self._roles.trim_wal_buffer,
         )
-        if self._settings != self._config.settings:  # they changed meanwhile
-            self.postgres.configure(self._settings)
+        if self.settings != self._config.settings:  # they changed meanwhile
+            self.postgres.configure(self.settings)
         # Registered last, to run first: a task's thread may be using one of the components.
         stack.push_async_callback(tasks.end)
         reader = self._roles.reader = Reader(

@@ -94,12 +94,12 @@ class MysqlCluster(LocalCluster):
         former = self.chosen_settings()
         self.boreal("settings", *(f"{x}={y}" for x, y in values.items()))
         try:
-            until(is_set, "the settings")
+            assert is_set()
             yield
         finally:
             undone = (f"{x}={former[x]}" if x in former else f"--reset={x}" for x in values)
             self.boreal("settings", *undone)
-        until(lambda: not is_set(), "the former settings")
+        assert not is_set()
 
     def stored_files_with(self, word):
         """The files of the fleet's storage nodes that contain `word` in the clear."""

@@ -124,14 +124,14 @@ def test_dynamic_settings_apply_at_once_and_static_ones_at_a_start(cluster):
     cluster.boreal("settings", "time_zone=Asia/Tokyo", "ngram_token_size=3", "event_scheduler=ON")
     question = "select @@time_zone, @@ngram_token_size, @@event_scheduler"
     (reader,) = cluster.reader_names()
-    until(lambda: cluster.query(question) == [("Asia/Tokyo", 2, "ON")], "the writer")
-    until(lambda: cluster.query(question, cluster.dsn_of(reader)) == [("Asia/Tokyo", 2, "OFF")])
+    assert cluster.query(question) == [("Asia/Tokyo", 2, "ON")]
+    assert cluster.query(question, cluster.dsn_of(reader)) == [("Asia/Tokyo", 2, "OFF")]
     assert sorted(states()["ngram_token_size"]["awaiting_restart"]) == sorted(cluster.instances)
     cluster.boreal("failover")
     assert cluster.query(question) == [("Asia/Tokyo", 3, "ON")]
     settled(cluster)
     cluster.boreal("settings", *(f"--reset={name}" for name in states()))
-    until(lambda: cluster.query(question) == [("SYSTEM", 3, "ON")], "the reset")
+    assert cluster.query(question) == [("SYSTEM", 3, "ON")]
 
 
 @pytest.mark.long

@@ -86,7 +86,7 @@ def _shows(cluster: LocalCluster, instance: str, setting: str, value: str) -> bo
 def test_every_difference_to_stock_has_a_reason(cluster: LocalCluster) -> None:
     assert cluster.query("show work_mem") == [("17MB",)]  # from `up`, in conftest.py
     cluster.boreal("settings", "--reset=work_mem")
-    until(lambda: cluster.query("show work_mem") == [("4MB",)], "the default")
+    assert cluster.query("show work_mem") == [("4MB",)]
     with stock_postgres(defaults={}, postgres=DEFAULT.bundled) as stock:
         there = dict(stock.run(_ALL))
     here = dict(cluster.query(_ALL))
@@ -97,11 +97,10 @@ def test_every_difference_to_stock_has_a_reason(cluster: LocalCluster) -> None:
     assert cluster.query("select to_tsvector('running dogs') @@ to_tsquery('dog')") == [(True,)]
 
 
-def test_a_setting_reaches_every_instance(cluster: LocalCluster) -> None:
+def test_every_instance_has_a_setting_when_the_command_returns(cluster: LocalCluster) -> None:
     cluster.boreal("settings", "work_mem=19MB")
     for name in cluster.instances:
-        has = partial(_shows, cluster, name, "work_mem", "19MB")
-        until(has, name)
+        assert _shows(cluster, name, "work_mem", "19MB"), name
     refused = cluster.boreal("settings", "work_mem=20MB", "jit=perhaps", check=False)
     assert 'parameter "jit" requires a Boolean value' in refused
     assert cluster.query("show work_mem") == [("19MB",)]
@@ -116,10 +115,10 @@ def test_force_ssl_refuses_plain_connections(cluster: LocalCluster) -> None:
         return False
 
     cluster.boreal("settings", "rds.force_ssl=0")
-    until(lambda: not is_refused(cluster.dsn), "a plain connection")
+    assert not is_refused(cluster.dsn)
     cluster.boreal("settings", "--reset=RDS.force_ssl")
     for dsn in (cluster.dsn, cluster.reader_dsn, *map(cluster.dsn_of, cluster.instances)):
-        until(partial(is_refused, dsn), "a plain connection to be refused")
+        assert is_refused(dsn)
         assert cluster.query("show rds.force_ssl", dsn) == [("on",)]
 
 

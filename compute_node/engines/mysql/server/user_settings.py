@@ -79,6 +79,8 @@ class UserSettings:
     def __init__(self, config: ComputeConfig) -> None:
         self._config = config
         self._chosen: Mapping[str, str] | None = None
+        self.last_applied: Mapping[str, str] | None = None
+        """The cluster's settings from which a server's global variables were last set."""
         self._capacity: CapacityRange | None = None
         self._changed = asyncio.Event()
         self._applied: Collection[str] = ()
@@ -161,7 +163,7 @@ class UserSettings:
 
     async def _apply(self, mysqld: Mysqld) -> None:
         self._changed.clear()
-        values = self._server_values()
+        chosen, values = self._chosen, self._server_values()
         size = self._size()
         reset = {
             name: value_of(name, PARAMETERS[name].default, size)
@@ -181,7 +183,7 @@ class UserSettings:
         if dynamic.keys() & _OF_TLS_CONTEXT and self._config.tls_dir is not None:
             with mysqld.own_session() as session:
                 await session.execute("ALTER INSTANCE RELOAD TLS")
-        self._applied = list(values)
+        self._applied, self.last_applied = list(values), chosen
         _log_problems(self._rejected)
 
     def _size(self) -> Size:

@@ -159,6 +159,10 @@ class UserSettings:
         """The settings to write to postgresql.conf."""
         return tuple(self._validation.over(self._defaults).items())
 
+    def has_validated(self, chosen: Mapping[str, str]) -> bool:
+        """Whether `accepted` results from these settings of the cluster."""
+        return chosen == self._chosen
+
     async def take(
         self, config: ComputeConfig, chosen: Mapping[str, str], capacity: CapacityRange | None
     ) -> None:
