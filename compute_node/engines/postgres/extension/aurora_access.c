@@ -14,7 +14,6 @@
 #include "access/xlogrecovery.h"
 #include "commands/defrem.h"
 #include "libpq/auth.h"
-#include "libpq/hba.h"
 #include "miscadmin.h"
 #include "tcop/utility.h"
 #include "utils/guc.h"
@@ -29,15 +28,12 @@ static ProcessUtility_hook_type aurora_access_next_utility;
 
 /* --- the system databases -------------------------------------------------------------------- */
 
-/*
- * Only the agent uses "peer". A blue/green deployment visits every database. A user's role of that
- * name would lack the CONNECT privilege.
- */
+/* A blue/green deployment visits every database. A user's role of that name could not CONNECT. */
 static void
 aurora_access_on_authenticated(Port *port, int status)
 {
 	if (like_aurora && status != STATUS_EOF && strcmp(port->database_name, CLOSED_DATABASE) == 0 &&
-		port->hba->auth_method != uaPeer && strcmp(port->user_name, BLUE_GREEN_ROLE) != 0)
+		!is_agent_session() && strcmp(port->user_name, BLUE_GREEN_ROLE) != 0)
 		ereport(FATAL, (errcode(ERRCODE_INVALID_AUTHORIZATION_SPECIFICATION),
 						errmsg("pg_hba.conf rejects connection for host \"%s\", user \"%s\", "
 							   "database \"%s\", %s",

@@ -11,7 +11,6 @@
 
 #include "access/xlog.h"
 #include "libpq/auth.h"
-#include "libpq/hba.h"
 
 #define LOGINS_PIPE "boreal/logins.pipe"
 
@@ -29,11 +28,10 @@ notify_agent(void)
 	close(fd);
 }
 
-/* Only the agent uses "peer". */
 static void
 client_notice_on_authenticated(Port *port, int status)
 {
-	if (status == STATUS_OK && port->hba->auth_method != uaPeer && RecoveryInProgress())
+	if (status == STATUS_OK && !is_agent_session() && RecoveryInProgress())
 		notify_agent();
 	if (client_notice_prev_auth_hook)
 		client_notice_prev_auth_hook(port, status);

@@ -17,7 +17,6 @@
 #include <signal.h>
 
 #include "access/xact.h"
-#include "libpq/hba.h"
 #include "miscadmin.h"
 #include "replication/logicalworker.h"
 #include "tcop/pquery.h"
@@ -53,8 +52,8 @@ begin_commit(bool is_two_phase)
 	const bool flushes = is_two_phase || synchronous_commit != SYNCHRONOUS_COMMIT_OFF;
 	sigset_t interrupts;
 
-	/* Only the agent uses "peer". It cancels a commit to give it up, as when the quorum is lost. */
-	if (!flushes || (MyProcPort && MyProcPort->hba && MyProcPort->hba->auth_method == uaPeer))
+	/* The agent cancels a commit to give it up, as when the quorum is lost. */
+	if (!flushes || is_agent_session())
 		return;
 	sigemptyset(&interrupts);
 	sigaddset(&interrupts, SIGINT);

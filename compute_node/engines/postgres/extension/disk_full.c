@@ -12,7 +12,6 @@
 #include "access/xlog.h"
 #include "commands/defrem.h"
 #include "executor/executor.h"
-#include "libpq/hba.h"
 #include "miscadmin.h"
 #include "replication/logicalworker.h"
 #include "storage/latch.h"
@@ -62,12 +61,11 @@ check_running_write(void)
 		pg_usleep(CHECK_MS * 1000L);
 }
 
-/* Whether the statement is watched, and so needs `end_statement`. Only the agent uses "peer". */
+/* Whether the statement is watched, and so needs `end_statement`. */
 static bool
 begin_statement(StatementKind kind)
 {
-	if (kind == OTHER || running != OTHER || !MyProcPort || !MyProcPort->hba ||
-		MyProcPort->hba->auth_method == uaPeer)
+	if (kind == OTHER || running != OTHER || !MyProcPort || is_agent_session())
 		return false;
 	if (is_disk_full())
 		(kind == DROP ? count_drop : refuse_write)();

@@ -154,13 +154,7 @@ append_to_file(const char *path, const StringInfoData *lines)
 	close(file);
 }
 
-/* Only the agent uses "peer". Its statements, several each second, are of no use to users. */
-static bool
-is_agent_session(void)
-{
-	return MyClientConnectionInfo.authn_id && MyClientConnectionInfo.auth_method == uaPeer;
-}
-
+/* The agent's statements, several each second, are of no use to users. */
 static void
 on_report(ErrorData *report)
 {

@@ -1,6 +1,7 @@
 /*
  * Boreal's extension, loaded by shared_preload_libraries.
  *
+ *	agent_session.c		recognizes the agent's sessions
  *	like_aurora.c		refuses what Aurora refuses, or only logs that
  *	aurora_checks.c		detects the commands and function calls that Aurora refuses
  *	builtin_wrappers.c	wrappers for built-in functions

@@ -68,6 +68,9 @@ extern bool aurora_refuses(const char *rule, const char *object);
 /* The names that a rule lists; NIL if it is not in force. */
 extern List *objects_of_rule(const char *rule);
 
+/* Whether the process serves a connection of the agent. */
+extern bool is_agent_session(void);
+
 /* Whether the session is the agent's, or that of an import, a blue/green deployment or zero-ETL. */
 extern bool is_session_of_boreal(void);
 

@@ -10,7 +10,6 @@
 
 #include "access/xact.h"
 #include "access/xlog.h"
-#include "libpq/hba.h"
 #include "miscadmin.h"
 #include "storage/ipc.h"
 #include "storage/latch.h"
@@ -22,12 +21,11 @@ enum { POLL_MS = 10, WARN_AFTER_POLLS = 100 };
 static int rpo_s;
 static bool (*commits_wait)(void);
 
-/* Only the agent uses "peer". An exiting backend drops its temporary tables. */
+/* An exiting backend drops its temporary tables. */
 static bool
 is_exempt(void)
 {
-	return (MyProcPort && MyProcPort->hba && MyProcPort->hba->auth_method == uaPeer) ||
-		   MyBackendType == B_AUTOVAC_WORKER || proc_exit_inprogress ||
+	return is_agent_session() || MyBackendType == B_AUTOVAC_WORKER || proc_exit_inprogress ||
 		   !INTERRUPTS_CAN_BE_PROCESSED();
 }
 

@@ -45,11 +45,11 @@ used_md5(const Port *port)
 	return secret && get_password_type(secret) == PASSWORD_TYPE_MD5;
 }
 
-/* The errors do not reveal whether the password was right. Only the agent uses "peer". */
+/* The errors do not reveal whether the password was right. */
 static void
 rds_settings_on_authenticated(Port *port, int status)
 {
-	if (force_ssl && status != STATUS_EOF && port->hba->auth_method != uaPeer && !uses_tls(port))
+	if (force_ssl && status != STATUS_EOF && !is_agent_session() && !uses_tls(port))
 		ereport(FATAL,
 				(errcode(ERRCODE_INVALID_AUTHORIZATION_SPECIFICATION),
 				 errmsg("no pg_hba.conf entry for host \"%s\", user \"%s\", database \"%s\", "
