@@ -79,9 +79,7 @@ def encryption(context: RdsContext, source: Database, parameters: Parameters) ->
     """
     if not parameters.get("KmsKeyId"):
         return {}
-    if not (
-        source.archived or source.options["StorageEncrypted"] or context.deployment.encrypted()
-    ):
+    if not (source.archived or source.options["StorageEncrypted"]):
         raise AwsError(
             "InvalidParameterCombination",
             f"{source.name} is not encrypted, and a copy shares its pages. Leave KmsKeyId out, or "

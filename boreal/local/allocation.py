@@ -211,6 +211,25 @@ def another(
     )
 
 
+def with_port(config: ClusterConfig, port: int, *, may_move: bool) -> ClusterConfig:
+    """Give a further cluster's endpoints another port. Writes nothing. Raises BadUsage.
+
+    The cluster keeps its addresses if the port is free there. Otherwise it gets those of another
+    loopback network, unless `may_move` is false or clients on other machines would lose it.
+    """
+    there = [each for each in _clusters_here(config) if each.data_dir != config.data_dir]
+    neighbours = (each for each in there if each.network == config.network)
+    taken = {port for each in neighbours for port in (each.postgres_port, each.reader_port)}
+    if not config.network:
+        taken.update(*map(internal_ports, (config, *there)))
+    if port in taken or not (port == config.reader_port or is_free(port, config.hosts.writer)):
+        if not may_move or (config.fleet.exposure.is_external and not config.network):
+            raise BadUsage(f"port {port} is taken at {config.hosts.writer}; choose another one")
+        config = replace(config, network=network_for(load(config.fleet.directory), port))
+    reader_port = reader_port_for(port, avoid=ports_here(config))
+    return replace(config, postgres_port=port, reader_port=reader_port)
+
+
 def with_instance(
     config: ClusterConfig, tier: int = DEFAULT_TIER, name: str = "", avoid: Collection[int] = ()
 ) -> ClusterConfig:
