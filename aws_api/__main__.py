@@ -17,7 +17,7 @@ import click
 import uvloop
 from aiohttp import web
 
-from aws_api import disk_encryption, services
+from aws_api import services
 from aws_api.emulator import Emulator
 from aws_api.engines.interface import EngineParameters
 from aws_api.engines.mysql import MysqlParameters
@@ -186,7 +186,6 @@ def _local(data_dir: Path) -> tuple[RemoteCluster, Deployment]:
         password=fleet.master_password,
         exposed=fleet.exposure.is_external,
         parameters=_parameters(PostgresParameters(fleet.engine_dir, fleet.postgres)),
-        encrypted=lambda: fleet.encrypted or disk_encryption.is_encrypted(data_dir),
         has_archive=lambda: bool(cluster.load(data_dir).fleet.replicator_port),
         ensure_master_key=partial(ensure_key_of, data_dir),
         warehouse_address=partial(local_warehouse.address, data_dir),

@@ -82,10 +82,6 @@ class Deployment:
     """The CA that must have signed the database servers' certificates; None not to verify them."""
     public_url: str = ""
     """The service's URL in SNS messages; by default the one that each Subscribe call used."""
-    encrypted: Callable[[], bool] = lambda: False
-    """A function that says whether all volumes are encrypted, by the storage nodes or their
-    disk.
-    """
     has_archive: Callable[[], bool] = lambda: True
     """A function that says whether the fleet has an archive. A local fleet has none until it first
     needs its replicator.

@@ -46,7 +46,7 @@ _MAX_PORT: Final = 65_535
 _BACKUP_UID: Final = re.compile(r"[A-Za-z0-9_-]{1,64}")
 _FIXED: Final = (
     *("created_unix_ms", "pending", "deleting", "final_snapshot", "snapshot", "origin"),
-    *("encrypted", "port", "port_at_localhost", "engine", "major", "locale", "aurora_defaults"),
+    *("encrypted", "engine", "major", "locale", "aurora_defaults"),
 )
 
 _log = logs.Log()
@@ -63,10 +63,6 @@ def check_new(spec: ClusterSpec, existing: Sequence[ClusterSpec]) -> None:
     check_room(spec, existing)
     if spec.origin.lsn and spec.origin.unix_us:
         raise BadUsage("an origin has a time or an LSN, not both")
-    if spec.snapshot and not spec.HasField("origin"):
-        raise BadUsage("a snapshot needs an origin")
-    if spec.port > _MAX_PORT:
-        raise BadUsage(f"{spec.port} is no port")
     if spec.deleting or spec.HasField("final_snapshot"):
         raise BadUsage("a new cluster cannot be marked for deletion")
     if spec.integrations:
@@ -222,6 +218,8 @@ def completed(
     spec = deepcopy(spec)
     if spec.snapshot and (spec.instances or spec.endpoints):
         raise BadUsage(f"{spec.name} is a snapshot: restore it to get a cluster with instances")
+    if spec.port > _MAX_PORT or (before.port and not spec.port):
+        raise BadUsage(f"{spec.port} is no port")
     if spec.power not in ClusterSpec.Power.values():
         raise BadUsage(f"{spec.power} is no power state")
     if spec.backup_retention_days > MAX_RETENTION_DAYS:

@@ -75,9 +75,11 @@ class LocalRuntime(Runtime):
         self._fork_server_awaited = False
 
     def check(self, spec: ClusterSpec, before: ClusterSpec | None) -> None:
-        """Raise BadUsage if a new cluster's directory is in use, or a certificate cannot be
-        issued.
+        """Raise BadUsage if a new cluster's directory is in use, a changed port cannot be had, or
+        a certificate cannot be issued.
         """
+        if before and spec.port != before.port and (config := self._load(spec)):
+            _with_port(config, spec)
         if before is None and data_dir.has_cluster(self._directory(spec.name)):
             raise BadUsage(
                 f"there is a cluster {spec.name} already; `boreal drop {spec.name}` deletes it"
@@ -212,6 +214,11 @@ class LocalRuntime(Runtime):
         if config is None and spec.deleting:
             return None, ""
         config = _as_in_catalog(config or self._create(spec), spec)
+        if not spec.deleting and spec.port not in {0, config.postgres_port}:
+            with cluster.editing(config.data_dir) as current:
+                config = _with_port(current, spec)
+                certify(config)
+                config.save()
         if run is not None:
             config = _stop(spec, config, run, discard=self.discards(spec))
         for instance in () if spec.deleting else spec.instances:
@@ -318,6 +325,14 @@ def _as_in_catalog(config: ClusterConfig, spec: ClusterSpec) -> ClusterConfig:
             config = updated(current)
             config.save()
     return config
+
+
+def _with_port(config: ClusterConfig, spec: ClusterSpec) -> ClusterConfig:
+    """Return the configuration with the spec's port. Writes nothing. Raises BadUsage."""
+    if spec.port == config.postgres_port:
+        return config
+    # The spec has the addresses of its custom endpoints, so those must stay.
+    return allocation.with_port(config, spec.port, may_move=not spec.endpoints)
 
 
 def _with_build(config: ClusterConfig, name: str, build: str) -> ClusterConfig:

@@ -596,11 +596,13 @@ class ClusterSpec(_message.Message):
     snapshot: _builtins.bool
     """never has instances"""
     encrypted: _builtins.bool
-    """of an empty database; a clone is encrypted if its source is"""
+    """of an empty database or a copy; a clone is encrypted if its source is"""
     port: _builtins.int
-    """of the writer endpoint; 0: the runtime chooses"""
+    """Of the writer endpoint; 0: the runtime chooses. It can be changed, except for the first cluster.
+    The instances must then be restarted, to accept the IAM tokens that name the new one.
+    """
     port_at_localhost: _builtins.bool
-    """Locally a taken `port` is served at another loopback address. With this it is refused instead."""
+    """Locally a taken `port` is served at another loopback address. With this the creation is refused."""
     engine: _builtins.str
     """postgres or mysql. Empty in a new one: that of its source, or else postgres. The control plane
     fills it in.
@@ -639,7 +641,7 @@ class ClusterSpec(_message.Message):
     def final_snapshot(self) -> Global___ClusterSpec: ...
     @_builtins.property
     def origin(self) -> Global___Origin:
-        """unset: the first instance creates an empty database"""
+        """Unset: the first instance creates an empty database. Such a snapshot never has a volume."""
 
     @_builtins.property
     def instances(self) -> _containers.RepeatedCompositeFieldContainer[Global___InstanceSpec]: ...
@@ -1388,7 +1390,9 @@ class Origin(_message.Message):
     primary's engine, and is encrypted if that is.
     """
     source_region: _builtins.str
-    """With `source`, which must then be a snapshot: the linked region that has it. It is copied."""
+    """With `source`, which must then be a snapshot: the linked region that has it. It is copied.
+    This fleet's own region asks for a copy instead of a branch, so that it can be `encrypted`.
+    """
     @_builtins.property
     def archive(self) -> Global___ArchiveOrigin:
         """Instead of `source`: a backup. `lsn` or `unix_us` is the target; neither: the latest state. The
