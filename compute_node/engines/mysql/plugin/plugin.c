@@ -25,7 +25,7 @@
  *	purge.c				stops purge during in-place DDL, which could otherwise lose rows
  *	online_ddl.c		holds back a table's writes during such DDL, for the same reason
  *	snapshot_reads.c	a reader's sessions take no row locks, and see only what is committed
- *	write_counters.c	counts the clients' commits and refused writes
+ *	write_counters.c	counts the clients' commits, refused writes and reads
  *	virtual_table.c		wraps methods of the server's classes for other files
  *	session_variables.c	Aurora's session variables
  *	aurora_reader.c		a reader's errors and temporary tables
@@ -175,7 +175,10 @@ notify(Session *session, int event_class, const void *event)
 		return refuse_connection(session, event);
 	}
 	if (event_class == EVENT_TABLE)
+	{
+		count_read(session, event);
 		return !prepare_change(session, event);
+	}
 	if (event_class == EVENT_COMMAND)
 	{
 		hide_replication(session, event);

@@ -113,6 +113,7 @@ void report_session_state(Session *, const CommandEvent *);
 bool init_write_counters(void);
 unsigned long long logged_position(Session *);
 void count_refusal(Session *, const CommandEvent *);
+void count_read(Session *, const TableEvent *);
 void init_disk_full(void);
 bool refuse_on_full_disk(Session *, const QueryEvent *);
 bool refuse_if_read_only(Session *, const QueryEvent *);

@@ -1,5 +1,6 @@
 /*
- * Status variables that count the clients' commits that wrote, and their refused writes.
+ * Status variables that count the clients' commits that wrote, their refused writes, and on a
+ * reader their reads of tables.
  *
  * The lab reads them, to notice an application that writes elsewhere or hides its errors. MySQL's
  * own counters and GTIDs include the agent's writes, and no event reports a commit.
@@ -7,12 +8,14 @@
 #include "plugin.h"
 
 #include <stdio.h>
+#include <string.h>
 
-static long long commits, refusals;
+static long long commits, refusals, reads;
 
 StatusVariable write_counters[] = {
 	{"Boreal_client_commits", &commits, SHOW_LONGLONG, SHOW_SCOPE_GLOBAL},
 	{"Boreal_client_refusals", &refusals, SHOW_LONGLONG, SHOW_SCOPE_GLOBAL},
+	{"Boreal_client_reads", &reads, SHOW_LONGLONG, SHOW_SCOPE_GLOBAL},
 	{0},
 };
 
@@ -53,6 +56,22 @@ count_refusal(Session *session, const CommandEvent *event)
 {
 	if (is_refusal(event->status) && is_client(session))
 		__atomic_fetch_add(&refusals, 1, __ATOMIC_RELAXED);
+}
+
+static bool
+is_schema(Text schema, const char *name)
+{
+	return schema.length == strlen(name) && memcmp(schema.start, name, schema.length) == 0;
+}
+
+/* Drivers and the lab read the server's own tables, on which a lag has no effect. */
+void
+count_read(Session *session, const TableEvent *event)
+{
+	if (options.reader && event->kind == TABLE_READ && is_client(session) &&
+		!is_schema(event->schema, "mysql") && !is_schema(event->schema, "information_schema") &&
+		!is_schema(event->schema, "performance_schema"))
+		__atomic_fetch_add(&reads, 1, __ATOMIC_RELAXED);
 }
 
 bool
