@@ -19,9 +19,11 @@ def to_lines(settings: Sequence[control_pb2.ChosenSetting], width: int) -> list[
 def _state(setting: control_pb2.ChosenSetting) -> Cell:
     if setting.problem:
         return Cell(f"not in force: {setting.problem}", "red")
+    own = ", ".join(setting.overridden_on)
+    exception = f"; overridden by the parameter group of {own}" if own else ""
     if not setting.awaiting_restart:
-        return Cell("in force")
-    return Cell(f"after a restart of {', '.join(setting.awaiting_restart)}", "yellow")
+        return Cell(f"in force{exception}")
+    return Cell(f"after a restart of {', '.join(setting.awaiting_restart)}{exception}", "yellow")
 
 
 def to_json(settings: Sequence[control_pb2.ChosenSetting]) -> Sequence[Mapping[str, object]]:
@@ -29,5 +31,6 @@ def to_json(settings: Sequence[control_pb2.ChosenSetting]) -> Sequence[Mapping[s
     return [
         {"name": each.name, "value": each.value, "awaiting_restart": list(each.awaiting_restart)}
         | ({"problem": each.problem} if each.problem else {})
+        | ({"overridden_on": list(each.overridden_on)} if each.overridden_on else {})
         for each in settings
     ]

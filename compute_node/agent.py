@@ -12,6 +12,7 @@ from subprocess import SubprocessError
 from prometheus_client import Metric
 
 from boreal.concurrency.tasks import Backoff, TaskGroup, task_group
+from boreal.engines import former_defaults
 from boreal.errors import BadUsage, BorealError, Moved, NotWriter, ProcessFailed
 from boreal.model import like_aurora
 from boreal.model.capacity import (
@@ -221,13 +222,20 @@ class Agent:
             return False
         return view.shows_reader(status) or view.shows_only_writer(status)
 
+    def of_cluster(self, settings: Mapping[str, str]) -> dict[str, str]:
+        """Return those of the cluster's settings that apply here, over the instance's own."""
+        own = dict(self._config.settings)
+        displaced = former_defaults.displaced(self.engine.name, settings, own)
+        return {name: value for name, value in settings.items() if name not in displaced}
+
     async def on_response(
         self,
         request: control_pb2.ComputeHeartbeatRequest,
         response: control_pb2.ComputeHeartbeatResponse,
     ) -> None:
         """Apply a heartbeat response: membership, settings, and the current order."""
-        settings = {**dict(self._config.settings), **response.settings}
+        chosen = self.of_cluster(response.settings)
+        settings = {**dict(self._config.settings), **chosen}
         # Heartbeats overlap, so an older list may come after a newer one.
         members = max(response.members, self._view.members, key=lambda m: epoch_of(members_of(m)))
         membership_epoch = self._membership_epoch
@@ -253,7 +261,7 @@ class Agent:
         self.pause.on_answered(request.status)
         self.engine.capacity = self._view.capacity
         self._builds.assign(response.build)
-        self._chosen_settings = dict(response.settings)
+        self._chosen_settings = chosen
         await self.engine.apply_settings(self._chosen_settings)
         if self.instance:
             await self.instance.update(self._view)

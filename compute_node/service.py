@@ -72,10 +72,14 @@ class ComputeService(compute_pb2_grpc.ComputeServicer):
     ) -> compute_pb2.DescribeSettingsResponse:
         """Validate proposed settings, and describe the named ones."""
         agent = self._agent
-        found = await agent.engine.describe_settings(
-            agent.instance, request.proposed, request.names
-        )
-        has_applied = agent.engine.has_applied(agent.instance, dict(request.proposed))
+        proposed = agent.of_cluster(request.proposed)
+        displaced = request.proposed.keys() - proposed.keys()
+        # First: the description opens a session, which then proves that a reload has been handled.
+        has_applied = agent.engine.has_applied(agent.instance, proposed)
+        names = [name for name in request.names if name not in displaced]
+        found = await agent.engine.describe_settings(agent.instance, proposed, names)
+        why = "it is a former default, and an instance has its own --setting"
+        found += [compute_pb2.SettingState(name=name, not_in_force=why) for name in displaced]
         return compute_pb2.DescribeSettingsResponse(settings=found, unapplied=not has_applied)
 
     async def ListHotPages(

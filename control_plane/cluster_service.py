@@ -7,9 +7,11 @@ import os
 import socket
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from typing import NoReturn
 
 from boreal import __version__
+from boreal.client.blue_green import read_only_settings
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import (
@@ -21,13 +23,13 @@ from boreal.errors import (
     Refused,
     UnknownOutcome,
 )
-from boreal.model import name_case
+from boreal.model import instance_settings, name_case
 from boreal.model.settings_store import SettingsStore
 from boreal.observability import logs
 from boreal.quorum import SIX_WAY
 from boreal.rpc.edge import volume_ref
 from boreal.rpc.generated import control_pb2
-from boreal.rpc.generated.catalog_pb2 import Origin
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Origin
 from boreal.types import InstanceName, Lsn, VolumeId, format_lsn, record_end_before
 from control_plane import wire
 from control_plane.change_signal import ChangeSignal
@@ -223,6 +225,13 @@ class ClusterService:
     def settings(self) -> Mapping[str, str]:
         """The engine's settings that users chose. Replaced, never changed in place."""
         return self._chosen.settings
+
+    def overrides(self, spec: ClusterSpec, instance: str) -> Mapping[str, str]:
+        """The settings that an instance of this cluster has instead of the cluster's."""
+        writer = self.state.current.writer
+        own = instance_settings.overrides(spec, instance, writer.instance if writer else "")
+        fixed = read_only_settings(spec) if spec.green_of else {}  # green takes only blue's writes
+        return {name: value for name, value in own.items() if name not in fixed}
 
     def store_settings(self, settings: Mapping[str, str]) -> None:
         """Add server settings without asking the instances.
@@ -490,10 +499,11 @@ class ClusterService:
         return control_pb2.ListEventsResponse(events=[wire.event(each) for each in recorded])
 
     async def ChangeSettings(
-        self, request: control_pb2.ChangeSettingsRequest
+        self, request: control_pb2.ChangeSettingsRequest, spec: ClusterSpec
     ) -> control_pb2.ChangeSettingsResponse:
         """Change the engine's settings, if there is anything to change, and list them."""
-        answer = await change_settings(self._chosen, request, self.instances.statuses())
+        overrides = partial(self.overrides, spec)
+        answer = await change_settings(self._chosen, request, self.instances.statuses(), overrides)
         if request.set or request.reset:
             self.changed.notify()  # the catalog's listing shows boreal.like_aurora
         return answer

@@ -40,6 +40,7 @@ from control_plane.regions import views
 from control_plane.regions.service import RegionsService
 from control_plane.replication.aws_records import AwsRecordsMonitor
 from control_plane.replication.service import Replication
+from control_plane.settings import check_instance_settings
 
 _LONGEST_POLL_S: Final = 1.0
 """The longest that a replicator's heartbeat is held back; well below the heartbeat timeout."""
@@ -152,6 +153,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         answer.identity.blue_green = replicating_id(entry.spec)
         answer.identity.fleet = answer.identity.fleet or self._catalog.get(FIRST).spec.uid
         answer.identity.password_salt = salt_of(entry.spec)
+        answer.settings.update(entry.service.overrides(entry.spec, request.status.instance))
         answer.locale = entry.spec.locale
         answer.aurora_version = aurora_version_of(entry.spec)
         answer.iam_authentication = has_iam_authentication(entry.spec)
@@ -258,12 +260,17 @@ class ControlService(control_pb2_grpc.ControlServicer):
         self, request: control_pb2.ChangeSettingsRequest, context: _Context
     ) -> control_pb2.ChangeSettingsResponse:
         """Change the engine's settings, or list them."""
+        entry = self._catalog.get(request.cluster)
         if not request.set and not request.reset:
-            return await self._of(request.cluster).ChangeSettings(request)
-        lookup(self._catalog.get(request.cluster).spec.engine).settings.admit(request.set)
-        self._of(request.cluster).check_own_settings(request)
+            return await entry.service.ChangeSettings(request, entry.spec)
+        lookup(entry.spec.engine).settings.admit(request.set)
+        if request.instance:
+            instances = entry.service.instances.statuses()
+            await check_instance_settings(entry.service.settings, request, instances)
+            return control_pb2.ChangeSettingsResponse()
+        entry.service.check_own_settings(request)
         async with self._catalog_service.held(request.cluster) as entry:
-            return await entry.service.ChangeSettings(request)
+            return await entry.service.ChangeSettings(request, entry.spec)
 
 
 def _add_identifiers(instances: Iterable[control_pb2.InstanceStatus], spec: ClusterSpec) -> None:

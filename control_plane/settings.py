@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from boreal.engines import lookup
 from boreal.errors import BadUsage, BorealError, Refused
@@ -25,19 +25,25 @@ async def change_settings(
     chosen: SettingsStore,
     request: control_pb2.ChangeSettingsRequest,
     instances: Sequence[control_pb2.InstanceStatus],
+    overrides: Callable[[str], Mapping[str, str]],
 ) -> control_pb2.ChangeSettingsResponse:
     """Validate and store a change of settings, and list them. Raises BadUsage if one is rejected.
 
-    If no instance answers, the value is stored, and an instance that later rejects it ignores it.
+    `overrides` returns the settings that an instance has instead of the cluster's. If no instance
+    answers, the value is stored, and an instance that later rejects it ignores it.
     """
     settled = chosen.after(request.set, request.reset)
     changes = bool(request.set or request.reset)
     alive = {each.status.instance: each for each in instances if each.alive}
-    answers = await asyncio.gather(*(_ask(each, settled, changes) for each in alive.values()))
+    own = {name: overrides(name) for name in alive}
+    answers = await asyncio.gather(
+        *(_ask(each, {**settled, **own[name]}, changes) for name, each in alive.items())
+    )
     answered = {
         name: found for name, found in zip(alive, answers, strict=True) if found is not None
     }
-    states = [(name, state) for name, found in answered.items() for state in found.settings]
+    all_states = [(name, state) for name, found in answered.items() for state in found.settings]
+    states = [(name, state) for name, state in all_states if state.name not in own[name]]
     problems = {state.name: state.problem for _, state in states if state.problem}
     for name in {name.lower() for name in request.set} & problems.keys():
         raise BadUsage(problems[name])  # the same bad value is stored already
@@ -45,8 +51,11 @@ async def change_settings(
     if changes:
         _log.info("settings changed", set=dict(request.set), reset=list(request.reset))
     # Aurora accepts a lower value too, so it is listed as not in force but is not refused.
-    problems |= {state.name: state.kept_higher for _, state in states if state.kept_higher}
+    problems |= {state.name: state.not_in_force for _, state in states if state.not_in_force}
     pending = [(instance, state.name) for instance, state in states if state.awaits_restart]
+    # An instance that is too busy to answer still takes clients, with whatever settings it has.
+    serving = {name for name, each in alive.items() if each.status.takes_clients}
+    confirmed = {name for name, found in answered.items() if not found.unapplied}
     return control_pb2.ChangeSettingsResponse(
         settings=[
             control_pb2.ChosenSetting(
@@ -54,12 +63,24 @@ async def change_settings(
                 value=value,
                 awaiting_restart=[instance for instance, each in pending if each == name],
                 problem=problems.get(name, "" if answered else "no instance has confirmed it yet"),
+                overridden_on=sorted(instance for instance in own if name in own[instance]),
             )
             for name, value in sorted(chosen.settings.items())
         ],
-        pending_restart=sorted({instance for instance, _ in pending}),
-        unapplied=sorted(name for name, found in answered.items() if found.unapplied),
+        pending_restart=sorted({name for name, state in all_states if state.awaits_restart}),
+        unapplied=sorted((serving | answered.keys()) - confirmed),
     )
+
+
+async def check_instance_settings(
+    of_cluster: Mapping[str, str],
+    request: control_pb2.ChangeSettingsRequest,
+    instances: Sequence[control_pb2.InstanceStatus],
+) -> None:
+    """Raise BadUsage if the request's instance runs, and rejects the settings as its own."""
+    for instance in instances:
+        if instance.alive and instance.status.instance == request.instance:
+            await _ask(instance, {**of_cluster, **request.set}, changes=True)
 
 
 def admissible(settings: Mapping[str, str], engine: str) -> dict[str, str]:

@@ -8,6 +8,7 @@ from typing import Final
 from aws_api.rds import instances
 from aws_api.rds.attributes import Transition, fields_of, set_fields
 from aws_api.rds.context import RdsContext
+from aws_api.rds.parameter_groups import take_instance_group
 from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Instance
 from boreal.client.catalog import is_serving
 from boreal.concurrency.load_aware_timeout import stretched_s
@@ -61,6 +62,7 @@ async def add(context: RdsContext, writer: Instance, names: Sequence[str]) -> No
         existing = {fields_of(each).name for each in spec.instances}
         for name in (each for each in names if each not in existing):
             new = instances.new_spec(name, cluster.options, given)
+            take_instance_group(context, new)
             new.tags[_TAG] = f"cluster:{cluster.name}"
             set_fields(new, auto_scaled=True, transition=Transition("creating", context.clock()))
             spec.instances.append(new)

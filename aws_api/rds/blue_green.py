@@ -19,7 +19,13 @@ from aws_api.rds.filters import matches
 from aws_api.rds.inventory import Inventory
 from aws_api.rds.major_upgrade import OF_THE_VERSION, changes_major, postponed
 from aws_api.rds.networking import require_vpc
-from aws_api.rds.parameter_groups import CLUSTER, INSTANCE, check_group, check_name_case
+from aws_api.rds.parameter_groups import (
+    CLUSTER,
+    INSTANCE,
+    check_group,
+    check_name_case,
+    take_instance_group,
+)
 from aws_api.rds.refusals import require_runtime
 from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Instance, key_of
 from aws_api.rds.tagging import given_tags
@@ -135,6 +141,7 @@ def _green_spec(
             spec.instances.append(
                 instances.new_spec(_suffixed(each.name, suffix), blue.options, own)
             )
+            take_instance_group(context, spec.instances[-1])
             set_fields(spec.instances[-1], transition=Transition("creating", 0))
     return spec
 

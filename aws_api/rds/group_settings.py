@@ -1,36 +1,19 @@
-"""The settings that parameter groups give a cluster. Pure.
+"""Translates the values of parameter groups into the settings of clusters and instances. Pure."""
 
-Every instance must be able to take over, so all have the same settings: the values of one
-instance's group hold for the whole cluster. As on Aurora, they override the cluster's group.
-"""
+from collections.abc import Mapping
 
-from __future__ import annotations
-
-from collections.abc import Iterable
-
-from aws_api.engines.interface import Family
-from aws_api.records import Group
-from aws_api.wire.errors import AwsError
+from aws_api.engines import no_effect
+from boreal.model.instance_settings import is_cluster_level
 
 
-def merged(family: Family, of_cluster: Group, of_instances: Iterable[Group]) -> dict[str, str]:
-    """Merge the family's, the cluster group's and the instance groups' values into settings.
+def for_servers(values: Mapping[str, str]) -> dict[str, str]:
+    """The settings that a group's values stand for, without those that no server gets."""
+    return {no_effect.setting_name(x): y for x, y in values.items() if no_effect.reaches_server(x)}
 
-    Raises AwsError if the groups of two instances disagree.
+
+def for_instance(values: Mapping[str, str]) -> dict[str, str]:
+    """The settings that a DB parameter group gives an instance of a DB cluster.
+
+    A group that release 2.0 stored may have cluster-level parameters, which are left out.
     """
-    setters: dict[str, Group] = {}
-    for group in of_instances:
-        for name, value in group.values.items():
-            if (first := setters.setdefault(name, group)).values[name] != value:
-                raise AwsError(
-                    "InvalidParameterCombination",
-                    f"The DB parameter groups {_name(first)} and {_name(group)} have different "
-                    f"values of {name}, and all instances of a Boreal cluster have the same "
-                    "settings. Give it one value, or set it in the DB cluster parameter group.",
-                )
-    overrides = {name: group.values[name] for name, group in setters.items()}
-    return {**family.settings, **of_cluster.values, **overrides}
-
-
-def _name(group: Group) -> str:
-    return group.name.partition(":")[2]
+    return {x: y for x, y in for_servers(values).items() if not is_cluster_level(x)}

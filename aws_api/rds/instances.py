@@ -19,7 +19,12 @@ from aws_api.rds.attributes import (
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import listed, with_identifier
 from aws_api.rds.inventory import Inventory
-from aws_api.rds.parameter_groups import INSTANCE, apply_instance_group, check_group
+from aws_api.rds.parameter_groups import (
+    INSTANCE,
+    check_group,
+    prepare_instance_group,
+    take_instance_group,
+)
 from aws_api.rds.refusals import require_managed, require_monitoring_role, require_runtime
 from aws_api.rds.resources import (
     AVAILABLE,
@@ -32,12 +37,10 @@ from aws_api.rds.resources import (
 )
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
-from boreal.errors import BorealError
 from boreal.model import aurora_versions
 from boreal.model.identifiers import aurora_version_of
 from boreal.model.instance_class import size_of_class, size_of_rds_class
 from boreal.names import DEFAULT_TIER, FIRST, LAST_TIER, MAX_INSTANCES
-from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
 
 _NAME: Final = "DBInstanceIdentifier"
@@ -50,8 +53,6 @@ _CLUSTER_OPTIONS: Final = frozenset(
     }
 )
 """The cluster's options whose values a call for an instance may repeat, but not change."""
-
-_log = logs.Log()
 
 
 def accept(context: RdsContext, cluster: Cluster, parameters: Parameters) -> dict[str, Any]:
@@ -167,7 +168,8 @@ async def add(context: RdsContext, cluster: Cluster, name: str, parameters: Para
     if cluster.is_standalone:  # so that its snapshots can name it
         set_fields(new, resource_id=names.resource_id("db", cluster.resource_id))
     if group := given.get(options.INSTANCE_GROUP):
-        await apply_instance_group(context, cluster, name, group)
+        await prepare_instance_group(context, cluster, "", group)
+        take_instance_group(context, new)
     cluster = await context.update(cluster, lambda spec: spec.instances.append(new))
     return next(each for each in reversed(cluster.instances) if each.name == name)
 
@@ -250,12 +252,14 @@ async def _modify(context: RdsContext, parameters: Parameters) -> Result:
     if group := given.get(options.INSTANCE_GROUP):
         # To refuse before a change.
         _monitoring(context, instance.cluster, instance.name, instance.spec, parameters)
-        await apply_instance_group(context, instance.cluster, instance.name, group)
+        await prepare_instance_group(context, instance.cluster, instance.spec.name, group)
 
     def change(spec: InstanceSpec) -> None:
         set_options(
             spec, given | _monitoring(context, instance.cluster, instance.name, spec, parameters)
         )
+        if group:
+            take_instance_group(context, spec)
         if resizes or given.get("DBInstanceClass") == SERVERLESS:
             sizes.set_class(spec, new_class, instance.cluster.options)
         spec.tier = given.get("PromotionTier", spec.tier)
@@ -289,10 +293,6 @@ async def delete(context: RdsContext, parameters: Parameters) -> Result:
         raise AwsError("InvalidDBClusterStateFault", message)
     deleting = InstanceSpec(deleting=True)
     changed = await context.update_instance(instance, lambda spec: spec.MergeFrom(deleting))
-    try:
-        await apply_instance_group(context, instance.cluster, instance.name, None)
-    except BorealError as error:  # such as a setting that can only be raised
-        _log.warning("a deleted instance's parameters stay", name=instance.name, why=error.message)
     return {"DBInstance": describe.instance(context, changed)}
 
 

@@ -15,10 +15,12 @@ from aws_api.rds.parameter_groups import (
     CLUSTER,
     GroupKind,
     change_group,
+    check_levels,
     default_group,
     default_groups,
     find_group,
     find_or_default,
+    has_parameter,
     users_of,
 )
 from aws_api.rds.tagging import given_tags
@@ -130,6 +132,7 @@ class ParameterGroups:
         group = self._changeable(context, parameters[self._name])
         methods = _methods(context, given)
         chosen = {_name_of(each): each.get("ParameterValue", "") for each in given}
+        check_levels(self._kind, group, chosen)
         settings = no_effect.check(_engine_of(group), chosen)
         await asyncio.to_thread(_parameters_of(context, group).check, group.values, settings)
         _check_log_line_prefix(context, chosen)
@@ -140,8 +143,7 @@ class ParameterGroups:
     async def _reset(self, context: RdsContext, parameters: Parameters) -> Result:
         group = self._changeable(context, parameters[self._name])
         methods = _methods(context, parameters.get("Parameters", ()))
-        # Terraform resets a parameter with the method that an earlier release accepted for it.
-        await _check_methods(context, group, dict(methods.items() - group.apply_methods.items()))
+        await _check_methods(context, group, methods)
         gone = group.values.keys() & (
             group.values if parameters.get("ResetAllParameters") else methods
         )
@@ -161,14 +163,14 @@ class ParameterGroups:
 
     async def _parameters(self, context: RdsContext, parameters: Parameters) -> Result:
         group = find_or_default(context, self._kind, parameters[self._name])
-        shown = await _listing(context, group)
+        shown = await _listing(context, self._kind, group)
         source = parameters.get("Source")
         return {"Parameters": [each for each in shown if source in {None, each["Source"]}]}
 
     async def _engine_defaults(self, context: RdsContext, parameters: Parameters) -> Result:
         _, family = engines.family_named(parameters["DBParameterGroupFamily"])
         group = default_group(self._kind, family)
-        shown = await _listing(context, group)
+        shown = await _listing(context, self._kind, group)
         return {"EngineDefaults": {"DBParameterGroupFamily": family.name, "Parameters": shown}}
 
 
@@ -231,10 +233,11 @@ async def _known(context: RdsContext, group: Group) -> list[Parameter]:
     ]
 
 
-async def _listing(context: RdsContext, group: Group) -> list[Result]:
+async def _listing(context: RdsContext, kind: GroupKind, group: Group) -> list[Result]:
     """All parameters of a group, as RDS describes them."""
     known = await _known(context, group)
-    return [each.describe(group.values, group.apply_methods) for each in known]
+    shown = (x for x in known if has_parameter(kind, group, x.name) or x.name in group.values)
+    return [each.describe(group.values, group.apply_methods) for each in shown]
 
 
 def _engine_of(group: Group) -> str:

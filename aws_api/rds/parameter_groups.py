@@ -1,8 +1,9 @@
-"""Parameter groups: finding them, and applying their values as the settings of whole clusters."""
+"""Parameter groups: finding them, and applying their values as settings."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
+from copy import deepcopy
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -11,6 +12,7 @@ from aws_api.engines import no_effect
 from aws_api.engines.interface import Engine, Family
 from aws_api.names import plain
 from aws_api.rds import group_settings
+from aws_api.rds.attributes import options_of
 from aws_api.rds.context import RdsContext
 from aws_api.rds.options import CLUSTER_GROUP, INSTANCE_GROUP
 from aws_api.rds.resources import DELETING, Cluster, Instance
@@ -20,7 +22,9 @@ from boreal.client.blue_green import read_only_settings
 from boreal.engines import MYSQL, former_defaults
 from boreal.errors import BorealError
 from boreal.model import name_case
+from boreal.model.instance_settings import is_cluster_level
 from boreal.observability import logs
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSettings, InstanceSpec
 
 _NOT_FOUND: Final = "DBParameterGroupNotFoundFault"
 
@@ -63,7 +67,7 @@ async def apply_group(
     """
     if cluster.is_secondary:
         return
-    chosen = _settings(context, cluster)
+    chosen = group_values(context, cluster)
     families = {each.name for each in (*cluster.engine.families, *cluster.instance_engine.families)}
     groups = (each for each in context.records.every(Group) if each.family in families)
     of_any_group = {name for each in groups for name in each.values}
@@ -88,7 +92,7 @@ async def replace_group(context: RdsContext, cluster: Cluster, changed: Cluster)
     group = changed.options.get(CLUSTER_GROUP)
     if group and group != cluster.options.get(CLUSTER_GROUP) and cluster.state.volume_id:
         await check_name_case(context, cluster, group)
-    await apply_group(context, changed, _settings(context, cluster))
+    await apply_group(context, changed, group_values(context, cluster))
 
 
 async def check_name_case(context: RdsContext, cluster: Cluster, group: str) -> None:
@@ -110,53 +114,92 @@ async def check_name_case(context: RdsContext, cluster: Cluster, group: str) -> 
         )
 
 
-async def apply_instance_group(
-    context: RdsContext, cluster: Cluster, instance: str, group: str | None
+async def prepare_instance_group(
+    context: RdsContext, cluster: Cluster, instance: str, group: str
 ) -> None:
-    """Update a cluster's settings because one instance gets the parameter group `group`.
+    """Prepare for an instance, named as in the catalog or "" if new, to get a DB parameter group.
 
-    With None, the instance no longer has a group.
+    An Aurora instance only checks the values, since `take_instance_group` stores them with it. The
+    group of an RDS instance holds for the cluster that stands for it. Raises BadUsage.
     """
-    former = _instance_groups(cluster)
-    groups = {name: its for name, its in {**former, instance: group}.items() if its}
-    after = _settings(context, cluster, instance_groups=groups.values())
-    changed = filter(None, {former.get(instance), group})
-    names = {name for each in changed for name in find_or_default(context, INSTANCE, each).values}
-    if not cluster.is_secondary:
-        await _set_or_reset(context, cluster, names, after)
+    values = find_or_default(context, INSTANCE, group).values
+    if not cluster.is_standalone:
+        await _check_on_instance(context, cluster, instance, values)
+    elif not cluster.is_secondary:
+        former = _standalone_values(context, cluster)
+        after = {**_cluster_values(context, cluster), **values}
+        await _set_or_reset(context, cluster, {*former, *values}, after)
 
 
-def _instance_groups(cluster: Cluster) -> dict[str, str]:
-    """The parameter group of each instance that names one and is not being deleted, by the
-    instance's identifier.
+async def _check_on_instance(
+    context: RdsContext, cluster: Cluster, instance: str, values: Mapping[str, str]
+) -> None:
+    if instance and (own := group_settings.for_instance(values)):
+        await context.control.of(cluster.spec.name).check_instance_settings(instance, own)
+
+
+def take_instance_group(context: RdsContext, spec: InstanceSpec) -> None:
+    """Give the spec of an Aurora instance the settings of the DB parameter group that it names.
+
+    If the group's record was lost, the instance keeps the settings that it has.
     """
-    return {
-        each.name: each.options[INSTANCE_GROUP]
-        for each in cluster.instances
-        if INSTANCE_GROUP in each.options and each.status != DELETING
+    name = options_of(spec).get(INSTANCE_GROUP)
+    group = _lookup(context, INSTANCE, name) if name else None
+    if group and engines.family_named(group.family)[0].is_aurora:
+        spec.settings.CopyFrom(InstanceSettings(values=group_settings.for_instance(group.values)))
+
+
+async def follow_instance_groups(context: RdsContext, cluster: Cluster) -> None:
+    """Bring the settings of a cluster's instances up to date with their DB parameter groups."""
+
+    def change(spec: ClusterSpec) -> None:
+        for instance in spec.instances:
+            if not instance.deleting:
+                take_instance_group(context, instance)
+
+    change(wanted := deepcopy(cluster.spec))
+    if wanted != cluster.spec:
+        await _reset_shared_values(context, cluster, wanted)
+        await context.update(cluster, change)
+
+
+async def _reset_shared_values(context: RdsContext, cluster: Cluster, wanted: ClusterSpec) -> None:
+    """Migrate a cluster of release 2.0, whose settings include the values of its instances' groups.
+
+    The specs of such instances have never had settings.
+    """
+    shared = {
+        setting
+        for stored, new in zip(cluster.spec.instances, wanted.instances, strict=True)
+        if not stored.HasField("settings")
+        for setting in new.settings.values.items()
     }
+    if shared and not cluster.is_secondary:
+        control = context.control.of(cluster.spec.name)
+        listed = await control.change_settings({}, ())
+        names = {each.name for each in listed if (each.name, each.value) in shared}
+        of_group = group_settings.for_servers(_cluster_values(context, cluster))
+        chosen = {name: of_group[name] for name in names & of_group.keys()}
+        await control.change_settings(chosen, sorted(names - chosen.keys()))
 
 
 def group_values(context: RdsContext, cluster: Cluster) -> dict[str, str]:
-    """The values that the cluster's groups set, also those that have no effect on its servers."""
-    return _settings(context, cluster)
+    """The values that groups set for the whole cluster, also those that have no effect."""
+    return {**_cluster_values(context, cluster), **_standalone_values(context, cluster)}
 
 
-def _settings(
-    context: RdsContext, cluster: Cluster, *, instance_groups: Collection[str] | None = None
-) -> dict[str, str]:
-    """The server settings that a cluster's parameter groups, and those of its instances, give it.
-
-    `instance_groups`, if given, are used instead of the instances' present groups.
-    """
+def _cluster_values(context: RdsContext, cluster: Cluster) -> dict[str, str]:
+    """The values of the cluster's DB cluster parameter group, over those of its family."""
     group = cluster.options.get(CLUSTER_GROUP, cluster.family.default_group)
-    if instance_groups is None:
-        instance_groups = _instance_groups(cluster).values()
-    return group_settings.merged(
-        cluster.family,
-        find_or_default(context, CLUSTER, group),
-        (find_or_default(context, INSTANCE, each) for each in instance_groups),
-    )
+    return {**cluster.family.settings, **find_or_default(context, CLUSTER, group).values}
+
+
+def _standalone_values(context: RdsContext, cluster: Cluster) -> Mapping[str, str]:
+    """The values of an RDS instance's DB parameter group; none for a DB cluster."""
+    for instance in cluster.instances if cluster.is_standalone else ():
+        if INSTANCE_GROUP in instance.options and instance.status != DELETING:
+            return find_or_default(context, INSTANCE, instance.options[INSTANCE_GROUP]).values
+    return {}
 
 
 async def _set_or_reset(
@@ -170,9 +213,8 @@ async def _set_or_reset(
 async def _change_settings(
     context: RdsContext, cluster: str, chosen: Mapping[str, str], gone: Collection[str]
 ) -> None:
-    names = {x: no_effect.setting_name(x) for x in (*chosen, *gone) if no_effect.reaches_server(x)}
-    chosen = {names[name]: value for name, value in chosen.items() if name in names}
-    reset = sorted(names[name] for name in gone if name in names)
+    chosen = group_settings.for_servers(chosen)
+    reset = sorted(group_settings.for_servers(dict.fromkeys(gone, "")))
     if chosen or reset:
         await context.control.of(cluster).change_settings(chosen, reset)
 
@@ -188,7 +230,7 @@ async def apply_first_group(context: RdsContext, cluster: Cluster) -> None:
     """
     needs_group = context.private(cluster.key).needs_group
     has_group = CLUSTER_GROUP in cluster.options
-    has_group |= bool(cluster.family.settings or _instance_groups(cluster))
+    has_group |= bool(cluster.family.settings or _standalone_values(context, cluster))
     if cluster.is_secondary:
         if needs_group != has_group:
             context.change_private(cluster.key, needs_group=not needs_group)
@@ -210,9 +252,13 @@ def find_or_default(
     context: RdsContext, kind: GroupKind, given: str, code: str = _NOT_FOUND
 ) -> Group:
     """The stored or default group with this name or ARN. Raises AwsError with `code`."""
+    return _lookup(context, kind, given) or find_group(context, kind, given, code)
+
+
+def _lookup(context: RdsContext, kind: GroupKind, given: str) -> Group | None:
     name = f"{kind.prefix}:{plain(given)}"
     default = next((each for each in default_groups(kind) if each.name == name), None)
-    return default or find_group(context, kind, given, code)
+    return default or context.records.get(Group, name)
 
 
 def family_of_group(context: RdsContext, kind: GroupKind, given: str) -> tuple[Engine, Family]:
@@ -230,6 +276,23 @@ def check_group(context: RdsContext, kind: GroupKind, given: str, family: Family
             "be used for this instance. Please use a Parameter Group with DBParameterGroupFamily "
             f"{family.name}",
         )
+    check_levels(kind, group := find_or_default(context, kind, given), group.values)
+
+
+def check_levels(kind: GroupKind, group: Group, names: Iterable[str]) -> None:
+    """Raise AwsError if a group for Aurora instances is to have a cluster-level parameter."""
+    if found := sorted(name for name in names if not has_parameter(kind, group, name)):
+        raise AwsError(
+            "InvalidParameterValue",
+            f"Could not find parameter with name: {found[0]}. It holds for a whole cluster, so "
+            f"set it in a DB cluster parameter group, and not in {group.name.partition(':')[2]}.",
+        )
+
+
+def has_parameter(kind: GroupKind, group: Group, name: str) -> bool:
+    """Whether a group's kind and family allow for the level of a parameter."""
+    is_of_cluster = kind is CLUSTER or not engines.family_named(group.family)[0].is_aurora
+    return is_of_cluster or not is_cluster_level(no_effect.setting_name(name))
 
 
 def default_group(kind: GroupKind, family: Family) -> Group:
@@ -269,30 +332,43 @@ async def change_group(
     methods: Mapping[str, str],
     gone: Collection[str],
 ) -> None:
-    """Change a parameter group and the settings of all its clusters, or on a failure nothing."""
+    """Change a parameter group and the settings of all its users, or on a failure nothing."""
     users = await users_of(context, kind, given) if chosen or gone else []
+    instances = [x for x in users if isinstance(x, Instance) and not x.cluster.is_standalone]
+    for each in instances if chosen else ():
+        proposed = _after(find_group(context, kind, given), chosen, methods, gone)
+        await _check_on_instance(context, each.cluster, each.spec.name, proposed.values)
     group = find_group(context, kind, given)
-    values = {name: value for name, value in {**group.values, **chosen}.items() if name not in gone}
-    methods = {name: how for name, how in {**group.apply_methods, **methods}.items() if how}
-    kept = {name: methods[name] for name in values if name in methods}
-    context.records.put(replace(group, values=values, apply_methods=kept))
-    clusters = {
-        each.name: each for each in map(_cluster_of, users) if not each.is_secondary
-    }.values()
+    context.records.put(_after(group, chosen, methods, gone))
+    whole = (_cluster_of(each) for each in users if each not in instances)
     names, changed = {*chosen, *gone}, []
     try:
-        for cluster in clusters:
-            await _set_or_reset(context, cluster, names, _settings(context, cluster))
+        for cluster in (each for each in whole if not each.is_secondary):
+            await _set_or_reset(context, cluster, names, group_values(context, cluster))
             changed.append(cluster)
     except BorealError, AwsError:
         context.records.put(group)
         for cluster in changed:
             await _undo(context, cluster, names)
         raise
+    context.changed.set()  # if the rest fails, the reconciler does it
+    for cluster in {each.cluster.name: each.cluster for each in instances}.values():
+        if not cluster.spec.deleting:
+            await follow_instance_groups(context, cluster)
+
+
+def _after(
+    group: Group, chosen: Mapping[str, str], methods: Mapping[str, str], gone: Collection[str]
+) -> Group:
+    """The group with the `chosen` values and their apply methods, and without those in `gone`."""
+    values = {name: value for name, value in {**group.values, **chosen}.items() if name not in gone}
+    methods = {name: how for name, how in {**group.apply_methods, **methods}.items() if how}
+    kept = {name: methods[name] for name in values if name in methods}
+    return replace(group, values=values, apply_methods=kept)
 
 
 async def _undo(context: RdsContext, cluster: Cluster, names: set[str]) -> None:
     try:
-        await _set_or_reset(context, cluster, names, _settings(context, cluster))
+        await _set_or_reset(context, cluster, names, group_values(context, cluster))
     except BorealError as error:
         _log.error("cannot undo a change of settings", cluster=cluster.name, why=error.message)

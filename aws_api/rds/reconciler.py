@@ -18,7 +18,7 @@ from aws_api.rds.attributes import fields_of, set_fields
 from aws_api.rds.context import RdsContext
 from aws_api.rds.inventory import Inventory
 from aws_api.rds.operations import APPLYING
-from aws_api.rds.parameter_groups import apply_first_group
+from aws_api.rds.parameter_groups import apply_first_group, follow_instance_groups
 from aws_api.rds.resources import Cluster
 from aws_api.records import Backtrack, ClusterRoles, Private
 from aws_api.wire.errors import AwsError
@@ -105,6 +105,7 @@ async def _reconcile_cluster(context: RdsContext, cluster: Cluster) -> bool:
     cluster = await major_upgrade.settle(context, cluster)
     await blue_green.exchange_options(context, cluster)
     await _apply_group(context, cluster)
+    await follow_instance_groups(context, cluster)
     if cluster.spec.backtrack_window_s != cluster.options.get(_BACKTRACK_WINDOW, 0):
         cluster = await context.update(cluster, _apply_backtrack_window)
     if any(each.transition and not each.transition.since for each in cluster.instances):

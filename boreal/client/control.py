@@ -148,15 +148,22 @@ class ControlClient:
             )
         return answer.settings
 
+    async def check_instance_settings(self, instance: str, own: Mapping[str, str]) -> None:
+        """Raise BadUsage if a running instance rejects these settings as its own."""
+        request = control_pb2.ChangeSettingsRequest(
+            set=own, cluster=self.cluster, instance=instance
+        )
+        with calling(CONTROL, "ChangeSettings"):
+            await self._control.ChangeSettings(request, timeout=stretched_s(_SETTINGS_DEADLINE_S))
+
     async def pending_restart(self) -> Sequence[str]:
         """The instances that have changed settings which take effect only at a restart."""
-        return (await self._list_settings(_DEADLINE_S)).pending_restart
+        return (await self.list_settings(_DEADLINE_S)).pending_restart
 
-    async def unapplied_settings(self) -> Sequence[str]:
-        """The serving instances that have not applied the last change of settings yet."""
-        return (await self._list_settings(_SETTINGS_DEADLINE_S)).unapplied
-
-    async def _list_settings(self, timeout_s: float) -> control_pb2.ChangeSettingsResponse:
+    async def list_settings(
+        self, timeout_s: float = _SETTINGS_DEADLINE_S
+    ) -> control_pb2.ChangeSettingsResponse:
+        """The settings that users have chosen, and which instances do not have them yet."""
         request = control_pb2.ChangeSettingsRequest(cluster=self.cluster)
         with calling(CONTROL, "ChangeSettings"):
             return await self._control.ChangeSettings(request, timeout=stretched_s(timeout_s))

@@ -76,6 +76,18 @@ def migrated(
     return {**unset, **settings, **_ALWAYS[engine or POSTGRES]}
 
 
+def displaced(engine: str, settings: Mapping[str, str], own: Collection[str]) -> set[str]:
+    """The migrated defaults among a cluster's `settings` for which an instance has `own` values.
+
+    As defaults they must not override an instance's `--setting`, such as rds.force_ssl=1. The
+    migration cannot know those, and leaves no mark that clones and backups would inherit. So a
+    migrated cluster is recognized by having most of the migration's values.
+    """
+    defaults = _UNLESS_CHOSEN[engine or POSTGRES]
+    found = {name for name, _ in defaults.items() & settings.items()}
+    return found & {name.lower() for name in own} if 2 * len(found) > len(defaults) else set()
+
+
 def among(engine: str, settings: Mapping[str, str]) -> set[str]:
     """The names of those `settings` that have the value which the migration writes."""
     return {name for name, _ in migrated(engine, {}).items() & settings.items()}

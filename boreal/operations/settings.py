@@ -30,21 +30,21 @@ async def change(
     """Have the control plane set and reset some of a cluster's settings; return all that users have
     chosen.
 
-    A change reaches the instances by heartbeat, so this waits until each serving one has it.
+    A change reaches the instances by heartbeat, so this waits until each serving one confirms it.
     """
     async with resumed(place), connect(place) as remote:
         listed = await of_control_plane(remote.change_settings(chosen, reset), place)
+        if not (chosen or reset):
+            return listed
         timeout = LoadAwareTimeout(_APPLIED_WITHIN_S)
-        while (chosen or reset) and (
-            late := await of_control_plane(remote.unapplied_settings(), place)
-        ):
+        while late := (state := await of_control_plane(remote.list_settings(), place)).unapplied:
             if timeout.is_over():
                 raise NotNow(
                     f"the settings are stored, but not yet applied by {', '.join(late)}. "
                     f"See `boreal logs {late[0]}`"
                 )
             await asyncio.sleep(_POLL_S)
-        return listed
+        return state.settings  # an instance may have left out a value that it had accepted
 
 
 async def change_typed(

@@ -10,6 +10,7 @@ from typing import Final
 from boreal.archive.url import check_url
 from boreal.engines import POSTGRES, locales, majors
 from boreal.errors import BadUsage
+from boreal.model import instance_settings
 from boreal.model.instance_size import Size
 from boreal.model.maintenance import Window
 from boreal.model.quotas import check_room
@@ -268,6 +269,7 @@ def _complete_instances(
             each.created_unix_ms = now_ms
             if each.name not in names:
                 raise BadUsage(f"instances are named {names[0]} to {names[-1]} here")
+        instance_settings.check(each.settings.values)
         if each.tier > LAST_TIER:
             raise BadUsage(f"a tier is from 0 to {LAST_TIER}, not {each.tier}")
         if each.HasField("size"):

@@ -110,6 +110,8 @@ _STEPS: Final = (
         '"like_aurora":true', '"aurora_defaults":true'), ',"like_aurora":false', '');
     UPDATE membership SET json = replace(json(json), ',"like_aurora":true', '');
     UPDATE region SET json = replace(json(json), ',"like_aurora":true', '');""",
+    # No table changes, but an instance's spec has settings.
+    "",
 )
 """The SQL migrations, from each schema version to the next. A new store runs them too, so that all
 stores are alike.

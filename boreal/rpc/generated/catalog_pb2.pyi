@@ -1502,6 +1502,7 @@ class InstanceSpec(_message.Message):
     CREATED_UNIX_MS_FIELD_NUMBER: _builtins.int
     SERVERLESS_FIELD_NUMBER: _builtins.int
     DRAINING_FIELD_NUMBER: _builtins.int
+    SETTINGS_FIELD_NUMBER: _builtins.int
     BUILD_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """empty in a new one: the control plane chooses"""
@@ -1537,6 +1538,10 @@ class InstanceSpec(_message.Message):
     def tags(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     @_builtins.property
     def attributes(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
+    @_builtins.property
+    def settings(self) -> Global___InstanceSettings:
+        """They override the cluster's settings on this instance (boreal.model.instance_settings)."""
+
     def __init__(
         self,
         *,
@@ -1551,15 +1556,56 @@ class InstanceSpec(_message.Message):
         created_unix_ms: _builtins.int = ...,
         serverless: _builtins.bool = ...,
         draining: _builtins.bool = ...,
+        settings: Global___InstanceSettings | None = ...,
         build: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["size", b"size"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["settings", b"settings", "size", b"size"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "build", b"build", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "draining", b"draining", "external", b"external", "name", b"name", "restarts", b"restarts", "serverless", b"serverless", "size", b"size", "tags", b"tags", "tier", b"tier"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "build", b"build", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "draining", b"draining", "external", b"external", "name", b"name", "restarts", b"restarts", "serverless", b"serverless", "settings", b"settings", "size", b"size", "tags", b"tags", "tier", b"tier"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___InstanceSpec: _TypeAlias = InstanceSpec  # noqa: Y015
+
+@_typing.final
+class InstanceSettings(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class ValuesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    VALUES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def values(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
+    def __init__(
+        self,
+        *,
+        values: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["values", b"values"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___InstanceSettings: _TypeAlias = InstanceSettings  # noqa: Y015
 
 @_typing.final
 class CapacityRange(_message.Message):

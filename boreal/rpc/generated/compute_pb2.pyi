@@ -1528,7 +1528,7 @@ class SettingState(_message.Message):
     AWAITS_RESTART_FIELD_NUMBER: _builtins.int
     DESCRIPTION_FIELD_NUMBER: _builtins.int
     PROBLEM_FIELD_NUMBER: _builtins.int
-    KEPT_HIGHER_FIELD_NUMBER: _builtins.int
+    NOT_IN_FORCE_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     value: _builtins.str
     """in force"""
@@ -1540,8 +1540,8 @@ class SettingState(_message.Message):
     """pg_settings.short_desc"""
     problem: _builtins.str
     """why the chosen value is invalid; empty if it is valid"""
-    kept_higher: _builtins.str
-    """why a valid value is not in force: the server needs a higher one"""
+    not_in_force: _builtins.str
+    """why a valid value is not in force, such as a minimum"""
     def __init__(
         self,
         *,
@@ -1551,11 +1551,11 @@ class SettingState(_message.Message):
         awaits_restart: _builtins.bool = ...,
         description: _builtins.str = ...,
         problem: _builtins.str = ...,
-        kept_higher: _builtins.str = ...,
+        not_in_force: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaits_restart", b"awaits_restart", "description", b"description", "kept_higher", b"kept_higher", "name", b"name", "needs_restart", b"needs_restart", "problem", b"problem", "value", b"value"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaits_restart", b"awaits_restart", "description", b"description", "name", b"name", "needs_restart", b"needs_restart", "not_in_force", b"not_in_force", "problem", b"problem", "value", b"value"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

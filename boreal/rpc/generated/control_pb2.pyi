@@ -1991,7 +1991,10 @@ class ChangeSettingsRequest(_message.Message):
     SET_FIELD_NUMBER: _builtins.int
     RESET_FIELD_NUMBER: _builtins.int
     CLUSTER_FIELD_NUMBER: _builtins.int
+    INSTANCE_FIELD_NUMBER: _builtins.int
     cluster: _builtins.str
+    instance: _builtins.str
+    """If set, nothing is stored: this instance only checks `set` as its InstanceSpec.settings."""
     @_builtins.property
     def set(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     @_builtins.property
@@ -2004,10 +2007,11 @@ class ChangeSettingsRequest(_message.Message):
         set: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         reset: _abc.Iterable[_builtins.str] | None = ...,
         cluster: _builtins.str = ...,
+        instance: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "reset", b"reset", "set", b"set"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "instance", b"instance", "reset", b"reset", "set", b"set"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2028,7 +2032,7 @@ class ChangeSettingsResponse(_message.Message):
 
     @_builtins.property
     def unapplied(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """instances whose server has not been given these settings yet"""
+        """serving instances that have not confirmed these settings"""
 
     def __init__(
         self,
@@ -2053,6 +2057,7 @@ class ChosenSetting(_message.Message):
     VALUE_FIELD_NUMBER: _builtins.int
     AWAITING_RESTART_FIELD_NUMBER: _builtins.int
     PROBLEM_FIELD_NUMBER: _builtins.int
+    OVERRIDDEN_ON_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     value: _builtins.str
     problem: _builtins.str
@@ -2061,6 +2066,10 @@ class ChosenSetting(_message.Message):
     def awaiting_restart(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """instances that take it with their next start only"""
 
+    @_builtins.property
+    def overridden_on(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """instances that have a value of their own"""
+
     def __init__(
         self,
         *,
@@ -2068,10 +2077,11 @@ class ChosenSetting(_message.Message):
         value: _builtins.str = ...,
         awaiting_restart: _abc.Iterable[_builtins.str] | None = ...,
         problem: _builtins.str = ...,
+        overridden_on: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaiting_restart", b"awaiting_restart", "name", b"name", "problem", b"problem", "value", b"value"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaiting_restart", b"awaiting_restart", "name", b"name", "overridden_on", b"overridden_on", "problem", b"problem", "value", b"value"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

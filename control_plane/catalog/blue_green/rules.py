@@ -73,6 +73,7 @@ def green_spec(asked: ClusterSpec, blue: ClusterSpec, writer: str) -> ClusterSpe
     for each in () if asked.instances else writer_first(blue, writer):
         green.instances.append(_shape(each))
         green.instances[-1].tier = each.tier
+        green.instances[-1].settings.CopyFrom(each.settings)
     return green
 
 

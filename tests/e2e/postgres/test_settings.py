@@ -14,8 +14,9 @@ import pytest
 
 from boreal.engines.differences.postgres_defaults import DEFAULTS
 from boreal.engines.majors import DEFAULT
+from boreal.errors import BadUsage
 from boreal.model.settings_store import SettingsStore
-from boreal.names import CONTROL
+from boreal.names import CONTROL, FIRST
 from tests.e2e.local import LocalCluster
 from tests.e2e.roles import ask_control, await_replay, settled
 from tests.support.stock_postgres import stock_postgres
@@ -104,6 +105,34 @@ def test_every_instance_has_a_setting_when_the_command_returns(cluster: LocalClu
     refused = cluster.boreal("settings", "work_mem=20MB", "jit=perhaps", check=False)
     assert 'parameter "jit" requires a Boolean value' in refused
     assert cluster.query("show work_mem") == [("19MB",)]
+
+
+def test_a_setting_of_one_instance_holds_for_it_alone(cluster: LocalCluster) -> None:
+    """As the AWS API stores the values of the instance's parameter group."""
+    reader, writer = cluster.reader_names()[0], cluster.writer_name()
+
+    def give(values):
+        def change(spec):
+            (own,) = (each.settings.values for each in spec.instances if each.name == reader)
+            own.clear()
+            own.update(values)
+
+        ask_control(cluster, lambda control: control.catalog.update(FIRST, change))
+
+    with pytest.raises(BadUsage, match="requires a Boolean value"):
+        ask_control(cluster, lambda x: x.check_instance_settings(reader, {"jit": "perhaps"}))
+    with pytest.raises(BadUsage, match="only be set for a whole cluster"):
+        give({"rds.force_ssl": "0"})
+    give({"temp_buffers": "9MB"})
+    said = cluster.boreal("settings", "--json", "temp_buffers=7MB")
+    assert [each["overridden_on"] for each in json.loads(said) if each["value"] == "7MB"] == [
+        [reader]
+    ]
+    assert _shows(cluster, reader, "temp_buffers", "9MB")
+    assert _shows(cluster, writer, "temp_buffers", "7MB")
+    give({})
+    cluster.boreal("settings", "--reset=temp_buffers")
+    assert _shows(cluster, reader, "temp_buffers", "8MB")
 
 
 def test_force_ssl_refuses_plain_connections(cluster: LocalCluster) -> None:

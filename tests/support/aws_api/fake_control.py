@@ -154,6 +154,10 @@ class FakeControl:
     async def pending_restart(self):
         return ()
 
+    async def check_instance_settings(self, instance, own):
+        if self.cluster in self.refusing:
+            raise BadUsage(f"it exceeds the memory of {instance}")
+
     async def change_settings(self, chosen, reset):
         if self.cluster in self.refusing:
             raise BadUsage("it can only be raised")

@@ -10,8 +10,10 @@ import pytest
 from aws_api.rds.context import RdsContext
 from aws_api.wire.errors import AwsError
 from boreal.engines.mysql.parameters import PARAMETERS
+from boreal.model.instance_settings import is_cluster_level
 
 _FLAGS = [x.name for x in PARAMETERS.values() if x.kind == "boolean" and not x.is_static]
+_FLAGS = [name for name in _FLAGS if not is_cluster_level(name)]
 _STATIC = {"ParameterName": "skip_show_database", "ParameterValue": "1"}
 _IMMEDIATE, _AT_REBOOT = {"ApplyMethod": "immediate"}, {"ApplyMethod": "pending-reboot"}
 both_calls = pytest.mark.parametrize("verb", ["Modify", "Reset"])
@@ -56,8 +58,9 @@ def test_a_default_group_cannot_be_changed(change, verb):
     assert change(verb, given, name="default.none") == "DBParameterGroupNotFoundFault"
 
 
-def test_what_was_stored_without_the_rule_can_be_reset_as_it_was_set(change, monkeypatch):
+def test_a_reset_is_refused_whatever_method_the_parameter_was_set_with(change, monkeypatch):
     with monkeypatch.context() as opted_out:
         opted_out.setattr(RdsContext, "like_aurora", lambda *_: False)
         assert change("Modify", _STATIC | _IMMEDIATE) is None
-    assert change("Reset", _STATIC | _IMMEDIATE) is None
+    assert change("Reset", _STATIC | _IMMEDIATE) == "InvalidParameterCombination"
+    assert change("Reset", _STATIC | _AT_REBOOT) is None

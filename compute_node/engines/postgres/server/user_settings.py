@@ -254,7 +254,7 @@ class UserSettings:
         for name, why in problems.items():
             states[name].problem = why
         for name, why in _lowered(chosen, validation, least).items():
-            states[name].kept_higher = why
+            states[name].not_in_force = why
         return [states[name] for name in sorted(states)]
 
     async def _after_restart(
