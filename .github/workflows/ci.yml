@@ -23,10 +23,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v7
         with:
           python-version-file: .python-version
       - run: make check docs
@@ -61,14 +61,14 @@ jobs:
           - kubernetes
           - packaging
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # tests/released builds earlier releases
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v7
         with:
           python-version-file: .python-version
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
       - name: Install the programs that tests need # the runner has Docker, Compose, Chromium and Java
@@ -83,7 +83,7 @@ jobs:
       - if: failure()
         run: sudo chown --recursive "$USER" build
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: test-logs-${{ strategy.job-index }}
           path: build/test-logs
@@ -100,10 +100,10 @@ jobs:
           - test-all SUITES=smoke,storage_node,compute_node
           - test-safety
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v7
         with:
           python-version-file: .python-version
       - name: Install the programs that tests need
@@ -118,7 +118,7 @@ jobs:
       - if: failure()
         run: sudo chown --recursive "$USER" build
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: arm-test-logs-${{ strategy.job-index }}
           path: build/test-logs
