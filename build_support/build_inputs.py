@@ -5,7 +5,7 @@
 - The sources of the third-party extensions (`extension_sources.py`).
 - conda-forge's flex, for pg_hint_plan's lexer.
 
-The build goes on without what it cannot download, and warns.
+A failed download fails the build: installers hide a build's warnings, and keep its result.
 `python build_support/build_inputs.py DIRECTORY` downloads all for a build without a network.
 """
 
@@ -18,7 +18,7 @@ import re
 import shutil
 import sys
 import tempfile
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import extension_sources
@@ -29,6 +29,7 @@ _VARIABLE = "BOREAL_BUILD_INPUTS"
 """The environment variable that names the directory of downloads. The default is in the user's
 cache.
 """
+_CHANNEL_VARIABLE = "BOREAL_CONDA_CHANNEL"
 _IN_PACKAGE = {16: "pginstall", 18: "pginstall18"}
 _CONDA_MAJOR = 17
 _CONDA_SPECS = ("libpq 17.10.*", "flex 2.6.4.*", "m4 1.4.*")
@@ -44,10 +45,8 @@ def definitions(package: Path) -> dict[str, str]:
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path("~/.cache").expanduser(), "boreal")
     conda, sources = download(Path(os.environ.get(_VARIABLE) or cache / "build-inputs"))
     headers = {n: package / name / "include/postgresql/server" for n, name in _IN_PACKAGE.items()}
-    found = {"POSTGRES_CLIENT": str(package / _IN_PACKAGE[16])}
-    if conda:
-        headers[_CONDA_MAJOR] = conda / "headers"
-        found["LEXER_TOOLS"] = str(conda)
+    headers[_CONDA_MAJOR] = conda / "headers"
+    found = {"POSTGRES_CLIENT": str(package / _IN_PACKAGE[16]), "LEXER_TOOLS": str(conda)}
     found["POSTGRES_MAJORS"] = ";".join(map(str, sorted(headers)))
     found |= {f"POSTGRES_HEADERS_{major}": str(path) for major, path in headers.items()}
     for source, home in sources.items():
@@ -55,32 +54,35 @@ def definitions(package: Path) -> dict[str, str]:
     return found
 
 
-def download(directory: Path) -> tuple[Path | None, dict[Source, Path]]:
+def download(directory: Path) -> tuple[Path, dict[Source, Path]]:
     """Download what `directory` lacks. Returns the directory of conda-forge's files, and that of
-    each extension's source, as far as they could be had.
+    each extension's source.
+
+    Raises SystemExit, which names every download that failed. The others are kept.
     """
     directory = directory.absolute()
     directory.mkdir(parents=True, exist_ok=True)
     with ThreadPoolExecutor(len(SOURCES) + 1) as pool:
         conda = pool.submit(_obtain_conda_files, directory)
-        attempts = {
-            each: pool.submit(extension_sources.obtain, each, directory) for each in SOURCES
-        }
-    sources = {
-        source: home
-        for source, attempt in attempts.items()
-        if (home := _result(attempt, f"{source.name} {source.version}"))
-    }
-    return _result(conda, f"PostgreSQL {_CONDA_MAJOR} and pg_hint_plan"), sources
+        sources = {each: pool.submit(extension_sources.obtain, each, directory) for each in SOURCES}
+    attempts = {f"{source.name} {source.version}": attempt for source, attempt in sources.items()}
+    attempts[f"PostgreSQL {_CONDA_MAJOR}'s headers"] = conda
+    if failures := [
+        f"cannot download {what}: {_without_credentials(str(error))}"
+        for what, attempt in attempts.items()
+        if (error := attempt.exception())
+    ]:
+        raise SystemExit(
+            "\n".join((*failures, "Boreal was not built. Run the same command again."))
+        )
+    return conda.result(), {source: attempt.result() for source, attempt in sources.items()}
 
 
-def _result(attempt: Future[Path], needed_for: str) -> Path | None:
-    if (error := attempt.exception()) is None:
-        return attempt.result()
-    # A mirror's password or token. The build cannot import `boreal`, which has a function for this.
-    reason = re.sub(r"(?<=://).+(?=@)|(?<=/t/)[^\s/]+", "****", str(error))
-    sys.stderr.write(f"warning: this build lacks {needed_for}, as a download failed: {reason}\n")
-    return None
+def _without_credentials(text: str) -> str:
+    """The text without a mirror's password or token. The build cannot import `boreal`, which has a
+    function for this.
+    """
+    return re.sub(r"(?<=://).+(?=@)|(?<=/t/)[^\s/]+", "****", text)
 
 
 def _obtain_conda_files(directory: Path) -> Path:
@@ -89,20 +91,24 @@ def _obtain_conda_files(directory: Path) -> Path:
     if not home.exists():
         with tempfile.TemporaryDirectory(dir=directory) as name:
             scratch = Path(name)
-            asyncio.run(asyncio.wait_for(_unpack(scratch), _TIMEOUT_S))
+            try:
+                asyncio.run(asyncio.wait_for(_unpack(scratch), _TIMEOUT_S))
+            except Exception as error:  # rattler's errors have no common base
+                cause = " ".join(str(error).split()) or f"not finished after {_TIMEOUT_S} s"
+                remedy = f"{_CHANNEL_VARIABLE} can name a mirror of conda-forge"
+                raise OSError(f"{cause}. {remedy}") from error
             shutil.copytree(scratch / "prefix/include/server", scratch / "files/headers")
             config = scratch / "files/headers/pg_config.h"
             config.write_text(_OPTIONAL.sub("", config.read_text()))
             for program in ("flex", "m4"):
                 shutil.copy(scratch / "prefix/bin" / program, scratch / "files")
-            if not home.exists():  # another build may have been faster
-                (scratch / "files").rename(home)
+            extension_sources.publish(scratch / "files", home)
     return home
 
 
 async def _unpack(scratch: Path) -> None:
     """Install the conda packages without their dependencies."""
-    channel = rattler.Channel(os.environ.get("BOREAL_CONDA_CHANNEL") or "conda-forge")
+    channel = rattler.Channel(os.environ.get(_CHANNEL_VARIABLE) or "conda-forge")
     client = rattler.Client.default_client(timeout=_TIMEOUT_S)
     gateway = rattler.Gateway(cache_dir=scratch / "index", client=client)
     newest = []
@@ -110,6 +116,8 @@ async def _unpack(scratch: Path) -> None:
         (all_,) = await gateway.query(
             [channel], [rattler.Subdir.current()], [spec], recursive=False
         )
+        if not all_:
+            raise LookupError(f"the channel has no {spec}")
         newest.append(max(all_))
     await rattler.install(
         newest,
@@ -121,5 +129,4 @@ async def _unpack(scratch: Path) -> None:
 
 
 if __name__ == "__main__":
-    conda_files, homes = download(Path(sys.argv[1]))
-    sys.exit(conda_files is None or len(homes) < len(SOURCES))
+    download(Path(sys.argv[1]))

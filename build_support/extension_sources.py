@@ -1,16 +1,19 @@
 """Downloads the sources of the third-party extensions that every PostgreSQL of Boreal gets.
 
-They are the projects' own release archives, from Debian's mirrors, pinned by their checksums.
-extensions.cmake compiles them.
+They are the projects' own release archives, pinned by their checksums. Debian's mirrors are asked
+first. They drop a release once no suite has it, so each has two more addresses: the project's tag
+on GitHub, and Debian's snapshots. extensions.cmake compiles them.
 """
 
 from __future__ import annotations
 
+import gzip
 import hashlib
 import io
 import os
 import tarfile
 import tempfile
+import zlib
 from dataclasses import dataclass
 from http.client import HTTPException
 from pathlib import Path
@@ -18,9 +21,11 @@ from urllib.request import urlopen
 
 _MIRROR_VARIABLE = "BOREAL_DEBIAN_MIRROR"
 _MIRROR = "https://deb.debian.org/debian"
+_GITHUB = "https://github.com"
 _SNAPSHOTS = "https://snapshot.debian.org/file"
 """Debian's archive of the files that have left its mirrors. It names a file by its SHA-1."""
 _TIMEOUT_S = 30
+_MAX_TAR_BYTES = 64 * 2**20
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,39 +37,52 @@ class Source:
     majors: tuple[int, ...]
     package: str
     """The name of Debian's source package."""
+    on_github: str
+    """The path of the same archive on GitHub."""
     sha1: str
+    """The checksum of Debian's file."""
     sha256: str
+    """The checksum of the uncompressed tar file, because GitHub's compression can change."""
 
 
-# Debian 13's releases, which stay on its mirrors, and later ones where those do not compile for 18.
 # Debian has no pgAudit and no pg_hint_plan for 16, so it gets those of 17.
 SOURCES = (
-    Source("hypopg", "1.4.1", (16, 17), "hypopg", "9892eea2f989a0a88ebb5104f72e5306415fcbfd",
-           "9afe6357fd389d8d33fad81703038ce520b09275ec00153c6c89282bcdedd6bc"),
-    Source("hypopg", "1.4.2", (18,), "hypopg", "cbaf602bd394924c36cd180a202ba9df098a0076",
-           "30596ca3d71b33af53326cdf27ed9fc794dc6db33864c531fde1e48c1bf7de7d"),
-    Source("pg_cron", "1.6.5", (16, 17), "pg-cron", "d1223664cfc466a85aead3334d80d1a33db134c7",
-           "0118080f995fec67e25e58d44c66953e7b2bf5a47bb0602fd2ad147ea646d808"),
-    Source("pg_cron", "1.6.7", (18,), "pg-cron", "089fee0404698443f605188e3c127084f1ed12cb",
-           "d950bc29155f31017567e23a31d268ff672e98276c0e9d062512fb7870351f03"),
+    Source("hypopg", "1.4.2", (16, 17, 18), "hypopg",
+           "HypoPG/hypopg/archive/1.4.2.tar.gz",
+           "cbaf602bd394924c36cd180a202ba9df098a0076",
+           "a4f6051f1bd97f5eee65fb2101bb194f74fe3a44212e497b083b021aa5511ece"),
+    Source("pg_cron", "1.6.7", (16, 17, 18), "pg-cron",
+           "citusdata/pg_cron/archive/v1.6.7.tar.gz",
+           "089fee0404698443f605188e3c127084f1ed12cb",
+           "46147d3a92a5af4a119b293f664eadc9aa9777ecc13c500e0ff4c6b1afe95c3b"),
     Source("pg_hint_plan", "1.7.0", (16, 17), "pg-hint-plan-17",
+           "ossc-db/pg_hint_plan/archive/REL17_1_7_0.tar.gz",
            "39ed96914379366b926b1593a0c29cbf15bfdeac",
-           "06dd306328c67a4248f48403c50444f30959fb61ebe963248dbc2afb396fe600"),
+           "113668598aabdc5cbc9008d60aba2f120156340003f682ff2d34906fccc42a55"),
     Source("pg_hint_plan", "1.8.0", (18,), "pg-hint-plan-18",
+           "ossc-db/pg_hint_plan/archive/REL18_1_8_0.tar.gz",
            "6a224c6074b1383f6bb36d845555a13072bddaaf",
-           "c3d8aa1e468b6b8371fb09d971152b9ac1610118fbd0c76c7e308e88a1cc0ef7"),
-    Source("pg_partman", "5.2.4", (16, 17, 18), "pg-partman",
-           "3689299e3bc9a608deca2e0291b0f5c95ba42efa",
-           "462464d83389ef20256b982960646a1572341c0beb09eeff32b4a69f04e31b76"),
-    Source("pg_repack", "1.5.2", (16, 17, 18), "pg-repack",
-           "6fed09c6156d75e14616e9be555bfc97469167b5",
-           "4516cad42251ed3ad53ff619733004db47d5755acac83f75924cd94d1c4fb681"),
-    Source("pgaudit", "17.1", (16, 17), "pgaudit-17", "1cadae3b70c36b6b1b2681dc3fea48ef03ec82a3",
-           "9c5f37504d393486cc75d2ced83f75f5899be64fa85f689d6babb833b4361e6c"),
-    Source("pgaudit", "18.0", (18,), "pgaudit-18", "c659f58500219b2485fa180c5bfd2a70a07564c7",
-           "988e8afeda320ebe0a3e632ef6b6bce5d3a08346c2e100a173a585c9521d1fa5"),
-    Source("wal2json", "2.6", (16, 17, 18), "wal2json", "e72f56bac7e966df57d5ef718d22f2b75c48028c",
-           "18b4bdec28c74a8fc98a11c72de38378a760327ef8e5e42e975b0029eb96ba0d"),
+           "af3e76b02a46f9a078b4e41c2ce3196f0fc1ad924b46e1b788b5b174f66bab58"),
+    Source("pg_partman", "5.5.0", (16, 17, 18), "pg-partman",
+           "pgpartman/pg_partman/tarball/v5.5.0",
+           "ac5a26c46a94b2cb3fcd3491e293c46ec9ec5696",
+           "8e3704a9e8342afc49c9f1f1fd008339a551d62d1461b618cdbf5f73971e07fb"),
+    Source("pg_repack", "1.5.3", (16, 17, 18), "pg-repack",
+           "reorg/pg_repack/archive/ver_1.5.3.tar.gz",
+           "c42023f367e5e2a75b5fcea5e8b52002a9caeea1",
+           "321372a48eb7230cfd6b95d7eaa0844c6ec67f3dbc482d0539b9aa0baf1abc2a"),
+    Source("pgaudit", "17.1", (16, 17), "pgaudit-17",
+           "pgaudit/pgaudit/archive/17.1.tar.gz",
+           "1cadae3b70c36b6b1b2681dc3fea48ef03ec82a3",
+           "6f3d9b5d5fc1daf6460249a7bc64675207fe571c047dd2979e1b9bcc406e02ea"),
+    Source("pgaudit", "18.0", (18,), "pgaudit-18",
+           "pgaudit/pgaudit/archive/18.0.tar.gz",
+           "c659f58500219b2485fa180c5bfd2a70a07564c7",
+           "2c218d1194fa0facbd70d61c5bff07852fc500e75a3468ce8be8c899648812dd"),
+    Source("wal2json", "2.6", (16, 17, 18), "wal2json",
+           "eulerto/wal2json/archive/wal2json_2_6.tar.gz",
+           "e72f56bac7e966df57d5ef718d22f2b75c48028c",
+           "51190d5e6a316183a3171f5480f385b0a7844643ad1c927103de0094e1921e37"),
 )  # fmt: skip
 
 
@@ -79,20 +97,32 @@ def obtain(source: Source, directory: Path) -> Path:
             with tarfile.open(fileobj=io.BytesIO(_download(source))) as archive:
                 archive.extractall(Path(name, "source"), filter="data")
             (unpacked,) = Path(name, "source").iterdir()
-            if not home.exists():  # another build may have been faster
-                unpacked.rename(home)
+            publish(unpacked, home)
     return home
+
+
+def publish(complete: Path, home: Path) -> None:
+    """Rename a directory to `home`, unless a concurrent build has already put its own there."""
+    try:
+        complete.rename(home)
+    except OSError:
+        if not home.exists():
+            raise
 
 
 def _download(source: Source) -> bytes:
     mirror, package = os.environ.get(_MIRROR_VARIABLE) or _MIRROR, source.package
     in_pool = f"pool/main/{package[0]}/{package}/{package}_{source.version}.orig.tar.gz"
     reasons = []
-    for url in (f"{mirror.rstrip('/')}/{in_pool}", f"{_SNAPSHOTS}/{source.sha1}"):
+    for url in (
+        f"{mirror.rstrip('/')}/{in_pool}",
+        f"{_GITHUB}/{source.on_github}",
+        f"{_SNAPSHOTS}/{source.sha1}",
+    ):
         try:
             with urlopen(url, timeout=_TIMEOUT_S) as response:  # noqa: S310 - the checksum decides
-                content: bytes = response.read()
-        except (OSError, HTTPException, ValueError) as error:
+                content = gzip.GzipFile(fileobj=response).read(_MAX_TAR_BYTES)
+        except (OSError, EOFError, HTTPException, ValueError, zlib.error) as error:
             reasons.append(f"{url}: {error}")
             continue
         if hashlib.sha256(content).hexdigest() == source.sha256:

@@ -13,16 +13,11 @@ from boreal.engines.postgres.installation import Content, Installation, rewritte
 from boreal.errors import BadUsage
 from boreal.system import libraries
 
-LIBRARIES: Final = (
+_LIBRARIES: Final = (
     *("hypopg", "pg_cron", "pg_hint_plan", "pg_partman_bgw"),
     *("pg_repack", "pgaudit", "wal2json"),
 )
 """The library of each extension."""
-NOT_BUILT: Final = (
-    "Its source could not be downloaded when Boreal was installed. Install Boreal again where a "
-    "Debian mirror and conda-forge can be reached; in a checkout, run `make clean setup`"
-)
-"""The cause and the remedy if one of `LIBRARIES` is missing."""
 _DIRECTORY: Final = "extensions"
 
 
@@ -32,9 +27,9 @@ def files(installation: Installation, into: Path) -> dict[str, Content]:
     """
     major = installation.major.number
     found: dict[str, Content] = {}
-    for name in LIBRARIES:
+    for name in _LIBRARIES:
         place = f"{installation.modules}/{name}.so"
-        if (installation.home / place).exists() or not libraries.find(f"{name}_{major}.so"):
+        if (installation.home / place).exists():
             continue
         found[place] = libraries.install(f"{name}_{major}", into)
         scripts = libraries.find(f"{_DIRECTORY}/{major}/{name}")
@@ -47,9 +42,9 @@ def files(installation: Installation, into: Path) -> dict[str, Content]:
 
 
 def repack_client() -> Path:
-    """pg_repack's client, which needs a libpq on its library path. Raises BadUsage if it was not
-    built.
+    """pg_repack's client, which needs a libpq on its library path. Raises BadUsage if it is
+    missing.
     """
     if client := libraries.find(f"{_DIRECTORY}/pg_repack"):
         return client
-    raise BadUsage(f"this installation lacks pg_repack. {NOT_BUILT}")
+    raise BadUsage("this installation of Boreal lacks pg_repack. Install Boreal again")

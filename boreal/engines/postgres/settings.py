@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType
 
 from boreal.engines import formulas
-from boreal.engines.postgres import packaged_extensions, tls_settings
+from boreal.engines.postgres import tls_settings
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.postgres.trial_start import Setting, trial_start
 from boreal.errors import BadUsage
@@ -312,6 +312,4 @@ def _check_preloaded(engine: PostgresBinaries, libraries: str) -> None:
     """Raise BadUsage if a library to preload is missing: PostgreSQL would not start."""
     for name in _library_names(libraries):
         if name not in OPTIONAL_LIBRARIES and not engine.has_library(name):
-            is_packaged = name in packaged_extensions.LIBRARIES
-            remedy = packaged_extensions.NOT_BUILT if is_packaged else _OWN_BUILD
-            raise BadUsage(f"{PRELOADED}: PostgreSQL has no library {name!r}. {remedy}")
+            raise BadUsage(f"{PRELOADED}: PostgreSQL has no library {name!r}. {_OWN_BUILD}")

@@ -36,7 +36,7 @@ create table items (id int primary key, n int default 0); grant select on items 
 insert into items select generate_series(1, 5000);
 create unlogged table scratch (n int);
 create table events (id int not null) partition by range (id);
-select partman.create_parent('public.events', 'id', '10')"""
+select partman.create_partition('public.events', 'id', '10')"""
 BY_N = "create index on items (n)"
 JOB = "insert into runs select aurora_db_instance_identifier(), session_user"
 
@@ -127,6 +127,12 @@ def check_each_does_its_job(cluster):
         ((index,),) = session.execute("select indexname from hypopg_create_index(%s)", (BY_N,))
         assert index in str(session.execute(by_n).fetchone())
         assert session.execute("select index_name from hypopg_list_indexes").fetchone() == (index,)
+        for hint in (
+            "IndexScan(items other)",
+            "IndexScanRegexp(items .*)",
+            "DisableIndex(items a)",
+        ):
+            assert session.execute(f"/*+ {hint} */ {by_n}").fetchone()
 
         session.execute("select pg_create_logical_replication_slot('changes', 'wal2json', true)")
         session.execute("insert into scratch values (1); insert into items values (-1, 7)")
@@ -153,6 +159,25 @@ def check_each_does_its_job(cluster):
 
 def test_each_does_its_job(app):
     check_each_does_its_job(app)
+
+
+@pytest.mark.timeout(120)
+def test_the_search_for_hints_ends_in_a_script_that_seems_incomplete(app):
+    script = "create function pg_temp.f() returns int language sql as 'select 1'; select 2 as begin"
+    with app.connect(login(app)) as session:
+        results = session.execute(script)
+        assert results.nextset()
+        assert results.fetchall() == [(2,)]
+
+
+def test_a_debug_message_of_hints_is_never_an_error(app):
+    with app.connect(login(app)) as session:
+        session.execute("set pg_hint_plan.debug_print = on; set pg_hint_plan.message_level = error")
+        assert session.execute("/*+ SeqScan(items) */ select min(id) from items").fetchone() == (1,)
+
+
+def test_pg_partmans_worker_runs_as_the_master_user_by_default(app):
+    assert app.query("show pg_partman_bgw.role", login(app)) == [("postgres",)]
 
 
 @pytest.mark.long

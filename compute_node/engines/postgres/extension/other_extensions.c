@@ -37,8 +37,7 @@ name_remedy(void *may_create)
 		return;
 	if (geterrcode() == ERRCODE_FEATURE_NOT_SUPPORTED)
 		errhint("For PostGIS, choose --engine-version MAJOR.MINOR+postgis; for others, add your "
-				"own build by `boreal engines add`. If `boreal docs extensions` lists this one for "
-				"every build, its source could not be downloaded: install Boreal again.");
+				"own build by `boreal engines add`. See `boreal docs extensions`.");
 	else if (geterrcode() == ERRCODE_INSUFFICIENT_PRIVILEGE && *(bool *) may_create)
 		errhint("The fleet's operator can allow it: boreal engines add BUILD --allow-extension "
 				"NAME. See `boreal docs extensions`.");
