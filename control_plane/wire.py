@@ -119,26 +119,26 @@ def branch(switching: SwitchView, source: DurableState | None) -> control_pb2.Br
     `source` is the state of the cluster that is branched.
     """
     switch = switching.switch
-    wire = control_pb2.Branch(volume_id=switch.volume, parent_id=switch.parent)
-    if switch.point is None:
-        wire.wanted.CopyFrom(
-            control_pb2.WantedPoint(
-                lsn=switch.wanted.lsn,
-                unix_us=switch.wanted.unix_us,
-                parent_rests=switching.parent_idle,
-                history=_history(source, switch.parent) if source and switch.wanted.unix_us else (),
-            )
-        )
-        return wire
-    wire.point.CopyFrom(
-        control_pb2.Point(
-            lsn=switch.point.lsn,
-            bundle_end_lsn=switch.point.bundle_end,
-            lineage=lineage_to_wire(switch.point.lineage),
-            system_identifier=switch.point.system_identifier,
-        )
+    if switch.point is not None:
+        return settled_branch(switch.volume, switch.parent, switch.point)
+    wanted = control_pb2.WantedPoint(
+        lsn=switch.wanted.lsn,
+        unix_us=switch.wanted.unix_us,
+        parent_rests=switching.parent_idle,
+        history=_history(source, switch.parent) if source and switch.wanted.unix_us else (),
     )
-    return wire
+    return control_pb2.Branch(volume_id=switch.volume, parent_id=switch.parent, wanted=wanted)
+
+
+def settled_branch(volume: VolumeId, parent: VolumeId, point: Point) -> control_pb2.Branch:
+    """Build the message that asks a storage node to create a branch of `parent` at `point`."""
+    wire = control_pb2.Point(
+        lsn=point.lsn,
+        bundle_end_lsn=point.bundle_end,
+        lineage=lineage_to_wire(point.lineage),
+        system_identifier=point.system_identifier,
+    )
+    return control_pb2.Branch(volume_id=volume, parent_id=parent, point=wire)
 
 
 def _history(source: DurableState, parent: VolumeId) -> list[control_pb2.UsedVolume]:

@@ -51,6 +51,7 @@ from storage_node.log.heartbeat import Heartbeat
 from storage_node.log.log_only_gc import LogOnlyGc
 from storage_node.log.membership import Membership
 from storage_node.log.metrics import log_metrics
+from storage_node.log.missed_branches import MissedBranches
 from storage_node.log.page_supervisor import PageProcess, PageSupervisor
 from storage_node.log.rebuild import Rebuild
 from storage_node.log.service import BundlesService, StorageLogService
@@ -85,7 +86,8 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
 
     news = asyncio.Event()
     branching = Branching(config, volumes, membership, changed, news.set)
-    rebuild = Rebuild(config, volumes, membership, changed)
+    missed = MissedBranches(config, volumes, membership, changed)
+    rebuild = Rebuild(config, volumes, membership, missed, changed)
     scrubber = Scrubber(config, volumes, membership, pages, rebuild.discard)
     server = make_server()
     log_service = StorageLogService(config.name, volumes, membership, appends, changed)
@@ -122,17 +124,15 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
                 scrubber.report,
                 news,
             )
-            cleaners = (
+            upkeep = (
                 LogTrimmer(volumes),
                 WalCompressor(volumes),
                 ParentDetacher(config, volumes, membership),
-            )
-            work = (heartbeat, catch_up, pages, rebuild, branching, *cleaners)
-            guards = (
                 EpochEnforcer(volumes, membership),
                 DiskMonitor(config.data_dir, volumes, news.set),
             )
-            jobs = [tasks.create_task(job.run()) for job in (*work, scrubber, *guards)]
+            work = (heartbeat, catch_up, pages, rebuild, branching, missed, scrubber)
+            jobs = [tasks.create_task(job.run()) for job in (*work, *upkeep)]
             if not config.keeps_pages:
                 jobs.append(tasks.create_task(LogOnlyGc(volumes, membership).run()))
             _log.info("storage node started", id=own_id, volumes=[volume for volume, _ in volumes])

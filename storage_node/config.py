@@ -151,6 +151,11 @@ class StorageConfig:
         return self.data_dir / "volumes"
 
     @property
+    def held_dir(self) -> Path:
+        """The directory that records which volumes this node has had (`HeldVolumes`)."""
+        return self.data_dir / "held"
+
+    @property
     def scrub_file(self) -> Path:
         """The file that stores the scrubber's position (storage_node.scrub.progress)."""
         return self.data_dir / "scrub"

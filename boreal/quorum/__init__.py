@@ -64,6 +64,8 @@ The proof relies on six conditions that a segment cannot check by itself:
 - The four segments of a quorum come from one member list. `membership` shows that quorums of
   different lists then intersect as those of one list do.
 
+The claim is about the log. `page_copies` has the rules that keep the pages which the log changes.
+
 Replica volumes
 ---------------
 A restore or a secondary region has a *replica volume*. A replicator fills it with the durable

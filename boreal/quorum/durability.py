@@ -13,11 +13,9 @@ from collections.abc import Collection, Mapping
 
 from boreal.errors import Internal
 from boreal.quorum.membership import Members, departed, epoch_of
+from boreal.quorum.page_copies import enough_page_copies
 from boreal.quorum.rule import QuorumRule
 from boreal.types import Lsn, NodeName, format_lsn
-
-MIN_PAGE_COPIES = 2
-"""The fewest members that materialize pages which an eviction must leave."""
 
 
 class DurabilityTracker:
@@ -107,16 +105,18 @@ class DurabilityTracker:
         """Evict the members that lag the VDL by more than `limit_bytes`, and return them.
 
         The result replaces the previous one, so a member that has caught up is no longer evicted.
-        Those furthest behind go first, as long as a write quorum remains that has MIN_PAGE_COPIES
-        of the members `with_pages`. Call `set_members` first.
+        Those furthest behind go first, as long as a write quorum remains that has enough of the
+        members `with_pages` (`page_copies`). So if only three have pages, none of those is evicted.
+        Call `set_members` first.
         """
+        page_copies = enough_page_copies(self.rule, set(with_pages))
         evicted: set[NodeName] = set()
         for node in sorted(self._members, key=lambda name: (self._assumed_scl(name), name)):
             remaining = self._members.keys() - evicted - {node}
             if (
                 self._vdl - self._assumed_scl(node) > limit_bytes
                 and len(remaining) >= self.rule.write
-                and len(remaining.intersection(with_pages)) >= MIN_PAGE_COPIES
+                and len(remaining.intersection(with_pages)) >= page_copies
             ):
                 evicted.add(node)
         self._evicted = frozenset(evicted)

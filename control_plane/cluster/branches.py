@@ -172,11 +172,13 @@ def read_superseded(db: sqlite3.Connection) -> frozenset[VolumeId]:
     return frozenset(volume for (volume,) in rows)
 
 
-def read_all(db: sqlite3.Connection) -> dict[VolumeId, Branch]:
-    """Every branch that was not abandoned."""
+def read_all(db: sqlite3.Connection, *, abandoned: bool = False) -> dict[VolumeId, Branch]:
+    """Every branch that was not abandoned, or with `abandoned` every one that was."""
     rows = db.execute(
         "SELECT volume_id, parent_id, wanted_lsn, wanted_us, lsn, bundle_end, lineage, "
-        "system_identifier FROM branch JOIN volume ON id = volume_id WHERE status <> 'abandoned'"
+        "system_identifier FROM branch JOIN volume ON id = volume_id "
+        "WHERE (status = 'abandoned') = ?",
+        (abandoned,),
     )
     return {
         VolumeId(volume): Branch(

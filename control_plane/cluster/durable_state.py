@@ -67,6 +67,7 @@ class DurableState:
     them.
     """
     branches: Mapping[VolumeId, Branch]
+    abandoned_branches: Mapping[VolumeId, Branch]
     starts_as_branch: bool
     """Whether the cluster's first volume is a branch."""
     replica: Replica | None
@@ -148,6 +149,7 @@ def read_state(db: sqlite3.Connection) -> DurableState:
         volume_history=volume_history,
         superseded_volumes=branches.read_superseded(db),
         branches=begun,
+        abandoned_branches=branches.read_all(db, abandoned=True),
         starts_as_branch=not (creations or filled) and bool(statuses),
         replica=filled,
         membership=member,

@@ -10,6 +10,7 @@ from boreal.quorum import SIX_WAY, Lineage, QuorumRule
 from boreal.quorum.terms import Term, term_of
 from boreal.types import Epoch, InstanceName, Lsn, NodeName, VolumeId
 from control_plane.cluster.membership import WRITING, Membership, Stage
+from control_plane.fleet.model import Copy
 
 CREATION_EPOCH = Epoch(1)
 """The epoch that creates a volume with initdb; the first writer's is the next."""
@@ -46,6 +47,9 @@ class StorageView:
     """
     lost: bool = False
     """Whether the node has lost its copy of the volume, and refuses calls until that is rebuilt."""
+    keeps_pages: bool = True
+    copies: Mapping[VolumeId, Copy] = field(default_factory=dict, compare=False)
+    """All the node's copies, as it last reported them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

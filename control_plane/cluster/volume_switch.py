@@ -19,6 +19,7 @@ from typing import Final
 
 from boreal.errors import BadUsage, NotNow
 from boreal.quorum import EpochStart, Lineage
+from boreal.quorum.page_copies import why_branch_waits
 from boreal.types import Epoch, Lsn, VolumeId
 from control_plane.cluster.branches import Branch
 from control_plane.cluster.durable_state import DurableState
@@ -239,16 +240,22 @@ def _settled(points: Sequence[Point]) -> Point:
 
 
 def _make(view: ClusterView, switching: SwitchView) -> Decision | None:
-    volume = switching.switch.volume
-    made = sum(
-        node.alive and any(held == volume and epoch for held, epoch in node.promised)
-        for node in view.storage
+    switch, nodes = switching.switch, view.storage
+    bundle_end = switch.point.bundle_end if switch.point else 0
+    why = why_branch_waits(
+        view.rule,
+        made={node.name for node in nodes if node.alive and dict(node.promised).get(switch.volume)},
+        with_pages={node.name for node in nodes if node.keeps_pages},
+        absent={node.name for node in nodes if not node.alive},
+        past_point={
+            node.name
+            for node in nodes
+            if (copy := node.copies.get(switch.parent)) and copy.history_from > bundle_end
+        },
     )
-    if made >= view.rule.write:
+    if not why:
         return LeaveVolume()
-    if switching.stage_s > MAKE_S:
-        return AbortVolumeSwitch(why=f"only {made} storage nodes could make that state")
-    return None
+    return AbortVolumeSwitch(why=why) if switching.stage_s > MAKE_S else None
 
 
 def _most_common(refusals: Sequence[PointAnswer]) -> str:

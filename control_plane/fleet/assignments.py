@@ -15,7 +15,9 @@ from boreal.rpc.generated.control_pb2 import Branch, StorageHeartbeatResponse
 from boreal.types import NodeName, VolumeId
 from control_plane import wire
 from control_plane.catalog.store import Catalog
+from control_plane.cluster import branches
 from control_plane.cluster.durable_state import DurableState
+from control_plane.fleet.missed_branches import missed_branches
 from control_plane.fleet.model import Group, GroupId, NodeState
 from control_plane.fleet.nodes import StorageNodes
 from control_plane.fleet.volumes import Family, VolumeIndex
@@ -24,10 +26,12 @@ from control_plane.fleet.volumes import Family, VolumeIndex
 @dataclass(slots=True, kw_only=True)
 class _Assignment:
     answer: StorageHeartbeatResponse
-    """The node's heartbeat response, without `groups`, `branches` and `given_up`."""
+    """The node's heartbeat response, without `groups`, `given_up` and the branches."""
     groups: list[fleet_pb2.ProtectionGroup]
     surplus: list[VolumeId] | None = None
     """The volumes that the node holds but does not need; None until they are computed."""
+    missed: dict[VolumeId, branches.Branch] | None = None
+    """The branches that the node lacks and can make by itself; None until they are computed."""
 
 
 class Assignments:
@@ -73,15 +77,43 @@ class Assignments:
         if assignment.surplus is None:
             assignment.surplus = self._surplus(name)
         given_up = [volume for volume in assignment.surplus if self._may_delete(name, volume)]
-        answer = StorageHeartbeatResponse(branches=self.branches(name), given_up=given_up)
+        needed = self._parents_of_missed(name) if given_up else ()
+        answer = StorageHeartbeatResponse(
+            branches=self.branches(name),
+            missed_branches=[
+                wire.settled_branch(volume, branch.parent, branch.point)
+                for volume, branch in self._missed(name).items()
+                if branch.point
+            ],
+            given_up=[volume for volume in given_up if volume not in needed],
+        )
         answer.MergeFrom(assignment.answer)
         if answer.groups_version != known_version:
             answer.groups.extend(assignment.groups)
         return answer
 
     def note_other_volumes(self, name: NodeName) -> None:
-        """Discard the cached list of a node's surplus volumes, because its volumes have changed."""
-        self._of(name).surplus = None
+        """Discard what is cached about a node's volumes, because they have changed."""
+        assignment = self._of(name)
+        assignment.surplus = assignment.missed = None
+
+    def _missed(self, name: NodeName) -> dict[VolumeId, branches.Branch]:
+        assignment = self._of(name)
+        if assignment.missed is None:
+            wanted = []
+            for group in self._registry.groups_of(name):
+                if name in group.members and (family := self._index.families.get(group.id)):
+                    wanted += family.complete
+                    wanted += [family.parents[v] for v in family.unfinished if v in family.parents]
+            report = self._nodes.report(name)
+            copies = report.copies if report else None
+            assignment.missed = missed_branches(wanted, self._index.branches, copies)
+        return assignment.missed
+
+    def _parents_of_missed(self, name: NodeName) -> set[VolumeId]:
+        """The volumes from which some member of this node's groups has yet to make a branch."""
+        members = {member for group in self._registry.groups_of(name) for member in group.members}
+        return {branch.parent for member in members for branch in self._missed(member).values()}
 
     def _of(self, name: NodeName) -> _Assignment:
         index, revision = self._catalog.volumes, self._registry.revision

@@ -47,4 +47,5 @@ def _copy(segment: SegmentReport) -> Copy:
         membership_epoch=segment.membership_epoch,
         in_progress=segment.HasField("copy"),
         caught_up=segment.copy.caught_up,
+        history_from=segment.history_lsn,
     )

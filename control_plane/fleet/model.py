@@ -144,6 +144,8 @@ class Copy:
     in_progress: bool = False
     """Whether the copy is still being fetched from peers."""
     caught_up: bool = False
+    history_from: int = 0
+    """The end of the copy's oldest bundle, before which it can make no branch; 0 if unknown."""
 
     @property
     def sound(self) -> bool:

@@ -128,6 +128,8 @@ class StorageNodes:
                     alive=self.silence(name).alive,
                     promised=tuple((each, copies[each].promised) for each in held),
                     lost=volume is not None and volume in copies and not copies[volume].promised,
+                    keeps_pages=self.registry.nodes[name].member.keeps_pages,
+                    copies=copies,
                 )
             )
         return tuple(views)

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
 from boreal.types import VolumeId
+from control_plane.cluster.branches import Branch
 from control_plane.cluster.durable_state import DurableState
 from control_plane.fleet.model import GroupId
 
@@ -38,7 +39,9 @@ class VolumeIndex:
     It is derived from durable state only.
     """
 
-    def __init__(self, living: Mapping[str, DurableState], dropped: Iterable[DurableState]) -> None:
+    def __init__(
+        self, living: Mapping[str, DurableState], dropped: Collection[DurableState]
+    ) -> None:
         """Index the `living` clusters, given by name, and the volumes that `dropped` ones left."""
         families: defaultdict[GroupId, Family] = defaultdict(Family)
         self.owners: dict[VolumeId, str] = {}
@@ -63,10 +66,17 @@ class VolumeIndex:
                 each for _, each in sorted((family.depth(v), v) for v in family.complete)
             ]
         self.families: Mapping[GroupId, Family] = dict(families)
+        self.branches: Mapping[VolumeId, Branch] = {
+            volume: branch
+            for state in (*living.values(), *dropped)
+            for volume, branch in (*state.branches.items(), *state.abandoned_branches.items())
+            if branch.point
+        }
+        """Every branch whose point is settled, even if it was abandoned since."""
         needed = {state.switch.parent for state in living.values() if state.switch}
         abandoned = (state.given_up_volumes for state in (*living.values(), *dropped))
         self.given_up: frozenset[VolumeId] = frozenset().union(*abandoned) - needed
-        """The abandoned volumes that no storage node needs to keep."""
+        """The abandoned volumes of which no branch is being made."""
 
 
 def affects_index(before: DurableState, after: DurableState) -> bool:

@@ -1,8 +1,9 @@
 """Branch management on one node: resolves branch points, creates branches, deletes old volumes.
 
 The control plane lists branches in its heartbeat responses and advances them from the heartbeats
-(proto/control.proto). A node that is down meanwhile, is joining the group, or cannot share the
-parent's pages, rebuilds its copy once the branch is complete (`storage_node.log.rebuild`).
+(proto/control.proto). A node that is down meanwhile makes the branch when it returns
+(`storage_node.log.missed_branches`). One that is joining the group, or cannot share the parent's
+pages, rebuilds its copy once the branch is complete (`storage_node.log.rebuild`).
 """
 
 from __future__ import annotations
@@ -13,21 +14,16 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final, NoReturn
 
-from boreal.errors import BorealError, LineageNotAdopted, LogGap, NoBundle, UnknownVolume
+from boreal.errors import BorealError
 from boreal.observability import logs
-from boreal.quorum import Lineage
 from boreal.rpc.edge import (
-    calling,
     error_to_wire,
-    lineage_from_wire,
     lineage_to_wire,
-    open_channel,
-    volume_ref,
 )
-from boreal.rpc.generated import control_pb2, storage_pb2, storage_pb2_grpc
-from boreal.types import Lsn, VolumeId, format_lsn
+from boreal.rpc.generated import control_pb2
+from boreal.types import Lsn, VolumeId
 from storage_node.config import StorageConfig
-from storage_node.log.branch import BranchDirectory
+from storage_node.log.branch_maker import BranchMaker
 from storage_node.log.branch_point import (
     RecoveryTarget,
     SegmentSnapshot,
@@ -35,10 +31,7 @@ from storage_node.log.branch_point import (
     correct_for_clock,
     find_point,
 )
-from storage_node.log.bundle_copy import BundleCopy
 from storage_node.log.membership import Membership
-from storage_node.log.peers import Peers
-from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
 
 _AGAIN_S: Final = 0.1
@@ -46,7 +39,6 @@ _AGAIN_S: Final = 0.1
 without action here.
 """
 _DELETE_AGAIN_S: Final = 5.0
-_KEEP_POINT_S: Final = 10.0
 
 _log = logs.Log()
 
@@ -69,7 +61,7 @@ class Branching:
         """
         self._volumes = volumes
         self._membership = membership
-        self._config = config
+        self._maker = BranchMaker(config, volumes, membership, self._note_made)
         self._on_made = on_made
         self._on_news = on_news
         self._answers: dict[VolumeId, control_pb2.PointAnswer] = {}
@@ -161,70 +153,16 @@ class Branching:
     # --- creating --------------------------------------------------------------------------------
 
     async def _attempt_to_make(self, volume: VolumeId, branch: control_pb2.Branch) -> None:
-        if not self._volumes.lost((volume,)):
-            return
-        self._volumes.coming.add(volume)
         try:
-            await self._make(volume, branch)
+            await self._maker.make(branch)
         except (BorealError, OSError) as error:
             if str(error) != self._why:
                 _log.warning("branch cannot be created yet", volume=volume, why=str(error))
             self._why = str(error)
-        finally:
-            self._volumes.coming.discard(volume)
 
-    async def _make(self, volume: VolumeId, branch: control_pb2.Branch) -> None:
-        parent_id, lineage = VolumeId(branch.parent_id), lineage_from_wire(branch.point.lineage)
-        parent = self._volumes.find(parent_id)
-        _check_holds(parent, lineage)
-        directory = BranchDirectory(parent_id, parent, self._config.volume(volume), lineage)
-        bundle_end = Lsn(branch.point.bundle_end_lsn)
-        try:
-            pages_from = await asyncio.to_thread(directory.begin, bundle_end)
-        except NoBundle:
-            await self._copy_bundle(parent_id, parent, bundle_end, volume)
-            pages_from = await asyncio.to_thread(directory.begin, bundle_end)
-        if parent.metadata.pages:
-            await self._pin_branch_point(parent_id, parent, pages_from, volume)
-        segment = await asyncio.to_thread(directory.complete, pages_from)
-        self._volumes.add(volume, segment)
-        if parent.closed:
-            await self._delete(volume)
-            raise UnknownVolume(f"the copy of its parent {parent_id} was discarded meanwhile")
+    def _note_made(self) -> None:
         self._on_made()
         self._on_news()
-        _log.info(
-            "branch created",
-            volume=volume,
-            parent=parent_id,
-            point=format_lsn(lineage.last.start),
-            pages_from=format_lsn(pages_from),
-        )
-
-    async def _copy_bundle(
-        self, parent_id: VolumeId, parent: Segment, end: Lsn, branch: VolumeId
-    ) -> None:
-        """Fetch the bundle that a branch starts from, which this node has missed or expired."""
-        peers = Peers(self._membership)
-        try:
-            copy = BundleCopy(peers, parent_id, parent.bundles, await peers.positions(parent_id))
-            await copy.copy_missed(end, branch)
-        finally:
-            await peers.close()
-
-    async def _pin_branch_point(
-        self, parent_id: VolumeId, parent: Segment, lsn: Lsn, branch: VolumeId
-    ) -> None:
-        """Ask the page process to pin the parent's pages at `lsn`."""
-        request = storage_pb2.KeepPointRequest(
-            volume=volume_ref(parent_id, parent.state.promised), lsn=lsn, branch_id=branch
-        )
-        async with open_channel(self._config.address(self._config.pages_port)) as channel:
-            pages: storage_pb2_grpc.StoragePagesAsyncStub = storage_pb2_grpc.StoragePagesStub(
-                channel
-            )
-            with calling("the page process", "KeepPoint"):
-                await pages.KeepPoint(request, timeout=_KEEP_POINT_S)
 
     # --- deleting --------------------------------------------------------------------------------
 
@@ -244,6 +182,7 @@ class Branching:
         """Delete an abandoned volume; return whether it is gone."""
         try:
             rest = self._volumes.discard(volume)
+            self._volumes.held.forget(volume)
             if rest is not None:
                 self._on_made()
                 await asyncio.to_thread(shutil.rmtree, rest)
@@ -252,16 +191,3 @@ class Branching:
             _log.warning("abandoned volume cannot be deleted", volume=volume, why=str(error))
             return False
         return True
-
-
-def _check_holds(parent: Segment, lineage: Lineage) -> None:
-    """Raise unless the parent's copy here is healthy and holds the branch's history."""
-    point = lineage.last.start
-    if parent.state.scl < point:
-        raise LogGap(f"the WAL here ends before {format_lsn(point)}", scl=parent.state.scl)
-    if parent.state.lineage.below(point).entries != lineage.entries[:-1]:
-        raise LineageNotAdopted(
-            "the WAL on this node has another lineage", promised_epoch=parent.state.promised
-        )
-    if not parent.healthy:
-        raise LogGap(f"the parent's copy is not healthy: {parent.failure}", scl=parent.state.scl)

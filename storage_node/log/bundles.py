@@ -18,7 +18,7 @@ import re
 import shutil
 import threading
 import time
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import datetime
@@ -125,6 +125,8 @@ class BundleStore:
         """
         self.backup_bytes = 0
         """The most WAL before the newest bundle that is retained for continuous backup."""
+        self.branch_lsns: Collection[int] = ()
+        """The newest bundle up to each of these LSNs is kept, for a missed branch."""
         self._oldest: OldestBundle | None = None
         self._inventory: tuple[int, storage_pb2.BundleInventory] | None = None
         """The cached inventory, and the value of `_changes` before it was read."""
@@ -458,6 +460,7 @@ class BundleStore:
         for_window = bundles_for_window({x.end_lsn: _taken(x) for x in read}, window.seconds)
         wanted = for_backup | (for_window & affordable) | {each.end_lsn for each in history}
         wanted.update(*(held for until, held in self._held.values() if time.monotonic() < until))
+        wanted.update(next((end for end in ends if end <= lsn), 0) for lsn in self.branch_lsns)
         kept = [manifest for manifest in read if manifest.end_lsn in wanted]
         if window.seconds < math.inf:
             is_short = window.seconds > max(_taken(kept[0]) - _taken(kept[-1]), 0)

@@ -144,6 +144,7 @@ class Heartbeat:
             if report.HasField("scrub"):
                 self._told_scrub = report.scrub
             self._membership.learn(self._config.name, answer, sent_at)
+            self._volumes.retain_for_branches(self._membership.missed_branches.values())
             self._volumes.retain_for_backups(dict(answer.backup_lsn))
             self._volumes.retain_for_backtracks(dict(answer.backtrack_window_s))
             self._changed(heard=True, why="it answered")

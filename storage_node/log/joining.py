@@ -237,6 +237,7 @@ class JoiningCopy:
             segment.note_end(barrier.position[1])
             self._node.on_change()
         while (group := self._own_group()) and group.since_epoch == barrier.since_epoch:
+            self._node.volumes.held.add(self._node.membership.family(self._volume))
             segment.enforce(group.enforced_epoch)
             if segment.rejoin(barrier):
                 self._node.volumes.note_change()

@@ -20,8 +20,8 @@ _log = logs.Log()
 class LogOnlyGc:
     """Sets a log-only node's GC cutoff to one that two nodes with pages have reached.
 
-    The third such node may be slow or down. It has all WAL below the GC horizon itself, or else it
-    is evicted and copies the pages of another.
+    The third such node may be slow or down. It is never evicted, so it has all WAL below the GC
+    horizon itself.
     """
 
     def __init__(self, volumes: Volumes, membership: Membership) -> None:

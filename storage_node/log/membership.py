@@ -80,6 +80,8 @@ class Membership:
         """The volumes of which this node must hold a copy."""
         self.branches: tuple[control_pb2.Branch, ...] = ()
         """The branches to create or to resolve a branch point for."""
+        self.missed_branches: dict[VolumeId, control_pb2.Branch] = {}
+        """The branches that this node lacks although it has an ancestor, parents first."""
         self.abandoned: tuple[VolumeId, ...] = ()
         """Local volumes that are no longer used, or whose group this node has left."""
         self.changed = asyncio.Event()
@@ -180,6 +182,10 @@ class Membership:
                 volumes = map(VolumeId, (*wire.parents.values(), *wire.volume_ids))
                 self._groups |= dict.fromkeys(volumes, Group.from_wire(own, wire))
             self._in_groups = {each.name for wire in answer.groups for each in wire.members}
+        self.missed_branches = {VolumeId(each.volume_id): each for each in answer.missed_branches}
+        for volume, branch in reversed(self.missed_branches.items()):
+            if volume in self._groups:  # no group lists the ancestors of an abandoned parent
+                self._groups.setdefault(VolumeId(branch.parent_id), self._groups[volume])
         being_made = {branch.volume_id for branch in answer.branches}
         self.volumes = tuple(
             volume

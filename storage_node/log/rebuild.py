@@ -1,8 +1,9 @@
 """Makes the copies that this node lacks, from the other members (Aurora's segment repair).
 
 The control plane says which volumes the node must hold. It lacks one if it lost its disk, missed
-the creation of a branch, is the learner of a group, or has discarded its copy. Each such volume
+the creation of a volume, is the learner of a group, or has discarded its copy. Each such volume
 gets a task that runs the steps of `storage_node.log.joining`, so one that is stuck delays no other.
+A missed branch is left to `storage_node.log.missed_branches` for as long as that may succeed.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from storage_node.config import StorageConfig
 from storage_node.log.discard import discard_copy
 from storage_node.log.joining import JoiningCopy, NodeParts
 from storage_node.log.membership import Membership
+from storage_node.log.missed_branches import MissedBranches
 from storage_node.log.peers import Peers
 from storage_node.log.volumes import Volumes
 
@@ -69,6 +71,7 @@ class Rebuild:
         config: StorageConfig,
         volumes: Volumes,
         membership: Membership,
+        missed: MissedBranches,
         on_change: Callable[[], None],
     ) -> None:
         """Set up rebuilds. `on_change` is called when a volume is added or removed; it must not
@@ -76,6 +79,7 @@ class Rebuild:
         """
         self._volumes = volumes
         self._membership = membership
+        self._missed = missed
         self._node = NodeParts(
             config=config,
             volumes=volumes,
@@ -145,7 +149,9 @@ class Rebuild:
         lost = set(self._volumes.lost(wanted))
         for volume in wanted:
             segment = self._volumes.get(volume)
-            if volume not in self._jobs and (volume in lost or (segment and segment.joining)):
+            if volume in lost and self._missed.is_expected(volume):
+                self._volumes.absent[volume] = "it was missed and will be made from its parent"
+            elif volume not in self._jobs and (volume in lost or (segment and segment.joining)):
                 if volume in lost:
                     self._volumes.absent[volume] = "it is lost and will be rebuilt"
                 job = self._jobs[volume] = _Job(JoiningCopy(volume, self._node))

@@ -21,10 +21,12 @@ from boreal.errors import (
 from boreal.model.disk_space import Space
 from boreal.observability import logs
 from boreal.quorum import Lineage, SegmentState
+from boreal.rpc.generated import control_pb2
 from boreal.system.files import sync_directory
 from boreal.types import Epoch, Lsn, VolumeId
 from storage_node.config import StorageConfig
 from storage_node.disk import is_damage, raising_disk_full
+from storage_node.log.held_volumes import HeldVolumes
 from storage_node.log.retention import BacktrackWindow
 from storage_node.log.segment import Segment
 from storage_node.log.state_file import VolumeMetadata
@@ -64,6 +66,9 @@ class Volumes:
         """
         self._backtrack_window_s: Mapping[str, int] | None = None
         """Each volume's backtrack window, in seconds; None until the control plane has answered."""
+        self._branch_lsns: Mapping[str, Collection[int]] = {}
+        """For each volume, the ends of the bundles that its missed branches start from."""
+        self.held = HeldVolumes(config.held_dir)
         config.volumes_dir.mkdir(parents=True, exist_ok=True)
         self.disk_full = self.space.is_full()
         """Whether the disk counts as full, because only its reserved headroom is free. Read
@@ -77,8 +82,15 @@ class Volumes:
 
     def add(self, volume: VolumeId, segment: Segment) -> Segment:
         """Begin to serve `segment` as this node's copy of `volume`, with the node's retention
-        settings.
+        settings. Raises DiskFull; the copy is then opened again once there is space.
         """
+        try:
+            self.held.add((volume,))
+        except DiskFull as error:
+            segment.close()
+            self.broken[volume] = error
+            raise
+        segment.bundles.branch_lsns = self._branch_lsns.get(volume, ())
         segment.bundles.history_bytes = self._config.history_bytes
         segment.bundles.history_s = self._config.history_s
         segment.bundles.backup_bytes = self._config.backup_retention_bytes
@@ -127,6 +139,17 @@ class Volumes:
             self._backup_lsn = backup_lsn
             for volume, segment in self:
                 segment.bundles.backup_lsn = self._retained_from(volume)
+
+    def retain_for_branches(self, missed: Iterable[control_pb2.Branch]) -> None:
+        """Keep the states from which this node can still make the branches that it has missed."""
+        branch_lsns: dict[str, list[int]] = {}
+        for branch in missed:
+            if branch.volume_id not in self.held:
+                branch_lsns.setdefault(branch.parent_id, []).append(branch.point.bundle_end_lsn)
+        if branch_lsns != self._branch_lsns:
+            self._branch_lsns = branch_lsns
+            for volume, segment in self:
+                segment.bundles.branch_lsns = branch_lsns.get(volume, ())
 
     def window_of(self, volume: VolumeId, segment: Segment) -> BacktrackWindow:
         """A volume's backtrack window, limited by the disk space available now. Raises OSError."""

@@ -322,6 +322,7 @@ class StorageHeartbeatResponse(_message.Message):
     GROUPS_VERSION_FIELD_NUMBER: _builtins.int
     SCRUB_REQUEST_FIELD_NUMBER: _builtins.int
     BACKTRACK_WINDOW_S_FIELD_NUMBER: _builtins.int
+    MISSED_BRANCHES_FIELD_NUMBER: _builtins.int
     remembers: _builtins.bool
     """the next report may leave out what is as before"""
     groups_version: _builtins.str
@@ -361,6 +362,12 @@ class StorageHeartbeatResponse(_message.Message):
         limit and its free space allow.
         """
 
+    @_builtins.property
+    def missed_branches(self) -> _containers.RepeatedCompositeFieldContainer[Global___Branch]:
+        """Branches that the node lacks although it has an ancestor, parents first. It makes them from its
+        own copy. An abandoned one is listed if a volume that is in use descends from it.
+        """
+
     def __init__(
         self,
         *,
@@ -374,10 +381,11 @@ class StorageHeartbeatResponse(_message.Message):
         groups_version: _builtins.str = ...,
         scrub_request: _builtins.int = ...,
         backtrack_window_s: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        missed_branches: _abc.Iterable[Global___Branch] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backtrack_window_s", b"backtrack_window_s", "backup_lsn", b"backup_lsn", "branches", b"branches", "given_up", b"given_up", "groups", b"groups", "groups_version", b"groups_version", "members", b"members", "remembers", b"remembers", "scrub_request", b"scrub_request", "volume_ids", b"volume_ids"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backtrack_window_s", b"backtrack_window_s", "backup_lsn", b"backup_lsn", "branches", b"branches", "given_up", b"given_up", "groups", b"groups", "groups_version", b"groups_version", "members", b"members", "missed_branches", b"missed_branches", "remembers", b"remembers", "scrub_request", b"scrub_request", "volume_ids", b"volume_ids"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

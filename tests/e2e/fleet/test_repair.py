@@ -15,6 +15,7 @@ import json
 import pytest
 
 from boreal.engines.majors import DEFAULT
+from boreal.local.cluster import load
 from boreal.types import PAGE_BYTES
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.disks import whole
@@ -28,9 +29,9 @@ from tests.support.waiting import until
 MIB = 1024 * 1024
 SMALL = ("--retain-log-mib=1", "--history-size=0", "--setting=boreal.storage_eviction_limit=12")
 DAMAGED = ("sn-1", "sn-3")
-DEAD = "sn-1"
-"""It has pages also where only three nodes do."""
-OTHERS = NODES[1:]
+DEAD = "sn-2"
+"""Where only three nodes have pages it is log-only, since those three are never evicted."""
+OTHERS = tuple(name for name in NODES if name != DEAD)
 BOUND_BYTES = 32 * MIB
 """The last segment, and the one before it if the kept bundles begin there."""
 
@@ -138,7 +139,7 @@ def rebuilds(cluster, stranded_at):
     until(lambda: not evicted(cluster), "the eviction to end")
     verified = cluster.boreal("verify")
     assert "0  pages differ" in verified
-    assert DEAD in verified
+    assert DEAD in verified or not load(cluster.directory).fleet.storage_node(DEAD).keeps_pages
 
 
 @pytest.mark.long

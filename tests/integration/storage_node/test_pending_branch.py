@@ -16,7 +16,8 @@ from boreal.errors import LineageNotAdopted, LogGap
 from boreal.quorum import Lineage
 from boreal.rpc.edge import make_server
 from boreal.rpc.generated import control_pb2, fleet_pb2
-from storage_node.log.branching import Branching, _check_holds
+from storage_node.log.branch_maker import check_holds_history
+from storage_node.log.branching import Branching
 from storage_node.log.heartbeat import Heartbeat
 from storage_node.log.membership import Membership
 from storage_node.log.state_file import VolumeMetadata
@@ -96,4 +97,4 @@ def test_a_branch_needs_its_own_history_in_the_parents_copy(tmp_path, beyond, pa
         parent.stage(1, wal.start, bytes(wal.data), end)
         parent.flush()
         with pytest.raises(error) if error else nullcontext():
-            _check_holds(parent, Lineage.of([(parents_epoch, wal.start), (3, end + beyond)]))
+            check_holds_history(parent, Lineage.of([(parents_epoch, wal.start), (3, end + beyond)]))

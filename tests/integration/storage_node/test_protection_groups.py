@@ -78,6 +78,8 @@ class Fleet:
         async with log_client(node.address) as log:
             with calling(name, "CreateVolume"):
                 await log.stub.CreateVolume(request, timeout=TIMEOUT_S)
+        if "--log-only" in node.options:
+            return
         pages = storage_pb2.ImportPagesRequest(
             volume=ref,
             lsn=start,

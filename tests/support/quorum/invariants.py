@@ -11,12 +11,13 @@ from contextlib import suppress
 
 from boreal.errors import StaleMembership
 from boreal.quorum import SIX_WAY, SegmentState
-from boreal.quorum.durability import MIN_PAGE_COPIES
 from boreal.quorum.lease import LEASE_S
 from boreal.types import Epoch, Lsn, NodeName
 from tests.support.quorum.parts import LOG_START, Segment, Violation, World, Writer, record_end
 from tests.support.quorum.rules import Rules
 
+_LOST_DISKS = {3: 2, 6: 3}
+"""Of three or six disks with pages, how many a zone and one more node have."""
 _MINORITY = SIX_WAY.copies - SIX_WAY.write
 
 
@@ -88,7 +89,7 @@ class Invariants:
     def check_floor(self, writer: Writer, floor: Lsn) -> None:
         """Log is dropped only if enough members can have turned it into pages."""
         holders = writer.group.with_pages.intersection(self._holders(writer, floor))
-        if len(holders) < MIN_PAGE_COPIES:
+        if len(holders) <= _LOST_DISKS[len(writer.group.with_pages)]:
             raise Violation(f"log is dropped that of the nodes with pages only {holders} held")
 
     def check_discard(self, segment: Segment) -> None:

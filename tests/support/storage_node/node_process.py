@@ -124,6 +124,9 @@ class FakeControl:
         """Those that every node, or every node of their group, is to have."""
         self.groups: list[fleet_pb2.ProtectionGroup] = []
         """With any, a node is told to delete the volumes of no group that it is in."""
+        self.branches: list[control_pb2.Branch] = []
+        self.missed_branches: list[control_pb2.Branch] = []
+        """Every node hears of them, and none is told to delete their parents."""
         self.refusal: BorealError | None = None
 
     async def storage_heartbeat(
@@ -136,7 +139,10 @@ class FakeControl:
         name = request.node.name
         self.reports[name] = request
         answer = control_pb2.StorageHeartbeatResponse(
-            members=[report.node for report in self.reports.values()], volume_ids=self.volumes
+            members=[report.node for report in self.reports.values()],
+            volume_ids=self.volumes,
+            branches=self.branches,
+            missed_branches=self.missed_branches,
         )
         if self.groups:
             answer.groups.extend(
@@ -147,6 +153,7 @@ class FakeControl:
             answer.groups_version = str(hash(str(answer.groups)))
             own = {volume for group in answer.groups for volume in group.volume_ids}
             answer.volume_ids[:] = [volume for volume in self.volumes if volume in own]
+            own |= {branch.parent_id for branch in self.missed_branches}
             answer.given_up.extend(sorted({each.volume_id for each in request.segments} - own))
         return answer
 

@@ -38,13 +38,13 @@ TIMING = LinkTiming(contact_interval_s=0.02, eviction_grace_s=0.0, poll_interval
 
 
 @asynccontextmanager
-async def shipping(limit_mib, *, written_mib=0, page_copies=6, down=0, refusing=0):
+async def shipping(limit_mib, *, written_mib=0, log_only=(), down=0, refusing=0):
     """A writer whose predecessors wrote `written_mib`. The first nodes are down, or refuse."""
     nodes = [FakeStorageNode(f"sn-{n}") for n in range(1, 7)]
     start = Lsn(START + written_mib * MIB)
     lineage = nodes[0].state.lineage.extended(2, start)
     for index, node in enumerate(nodes):
-        node.has_pages = index < page_copies
+        node.has_pages = index not in log_only
         node.state = replace(node.state, scl=start)
         node.failure = UnknownVolume("it has no copy") if index < refusing else None
         node.log = bytearray(start - START)
@@ -114,9 +114,9 @@ async def test_a_new_writer_counts_the_wal_retained_for_a_node_that_never_answer
         await until_async(lambda: f.shipper.held_everywhere == f.shipper.end)
 
 
-async def test_eviction_leaves_at_least_two_nodes_with_pages():
-    async with shipping(2, written_mib=3, down=2, page_copies=3) as f:
-        await until_async(lambda: evicted(f) == ["sn-1"])
+async def test_with_three_page_copies_only_a_log_only_node_is_evicted():
+    async with shipping(2, written_mib=3, down=2, log_only=(1, 3, 5)) as f:
+        await until_async(lambda: evicted(f) == ["sn-2"])
         assert f.shipper.held_everywhere is None
 
 

@@ -24,6 +24,7 @@ from control_plane.cluster.view import (
     SwitchView,
     VolumeSwitch,
 )
+from control_plane.fleet.model import Copy
 from tests.unit.control_plane.test_control_decide import VOLUME, reader, serving, switching
 
 BRANCH = VolumeId("vol-2")
@@ -80,6 +81,25 @@ def test_a_branch_starts_from_the_newest_bundle_although_a_zone_missed_it():
 def test_a_write_quorum_that_is_late_still_counts():
     late = backtracking(SwitchStage.MAKING, volume_switch.MAKE_S + 1, made=4)
     assert volume_switch.advance_volume_switch(late) == LeaveVolume()
+
+
+def test_a_branch_is_not_used_while_its_pages_can_be_on_too_few_disks():
+    view = backtracking(SwitchStage.MAKING, volume_switch.MAKE_S + 1, made=4)
+    view = replace(
+        view, switch=replace(view.switch, switch=replace(view.switch.switch, point=POINT))
+    )
+    nodes = [replace(node, keeps_pages=n >= 3) for n, node in enumerate(view.storage)]
+
+    def decided(**of_the_last_two):
+        storage = (*nodes[:4], *(replace(node, **of_the_last_two) for node in nodes[4:]))
+        return volume_switch.advance_volume_switch(replace(view, storage=storage))
+
+    def parent_from(lsn):
+        return {VOLUME: Copy(promised=Epoch(2), history_from=lsn)}
+
+    assert "sn-5, sn-6 could not make it" in decided(alive=True).why
+    assert decided(alive=False, copies=parent_from(POINT.bundle_end)) == LeaveVolume()
+    assert "no longer on sn-5, sn-6" in decided(alive=False, copies=parent_from(POINT.lsn)).why
 
 
 def begin_failover(view):

@@ -5,6 +5,7 @@ left out, which must end in a breach.
 """
 
 from contextlib import nullcontext
+from dataclasses import replace
 
 import pytest
 
@@ -85,8 +86,11 @@ def test_it_is_noticed_if_too_few_copies_remain():
 
 
 def discards_the_last_copy_with_pages(rules):
-    script = Script(rules, page_copies=3)
+    # Release 2.0 evicted one of three nodes with pages, so such a copy may be stranded.
+    script = Script(rules)
     script.evict_all_but("12456")
+    group = replace(script.world.group, with_pages=frozenset(map(node, "123")))
+    script.world.groups[-1] = script.world.segments[node(3)].group = group
     script.lose(1)
     script.lose(2)
     return script.discard(3)

@@ -87,10 +87,11 @@ def test_a_member_is_evicted_only_while_it_lacks_more_than_the_limit() -> None:
     assert tracker.evict(LIMIT, FIRST) == set()
 
 
-def test_eviction_leaves_two_members_with_pages() -> None:
+def test_of_three_members_with_pages_none_is_evicted() -> None:
     tracker = tracker_at(A=500, B=500, C=500, D=500, E=20, F=10)
     assert (tracker.evict(LIMIT, FIRST), tracker.held_everywhere) == ({E, F}, 500)
-    assert (tracker.evict(LIMIT, {A, E, F}), tracker.held_everywhere) == ({F}, 20)
+    assert (tracker.evict(LIMIT, {A, E, F}), tracker.held_everywhere) == (set(), 10)
+    assert (tracker.evict(LIMIT, {A, C, E}), tracker.held_everywhere) == ({F}, 20)
 
 
 def test_eviction_leaves_a_write_quorum() -> None:
