@@ -1,4 +1,4 @@
-"""Carries out `boreal history`, which shows how far back a cluster can be restored."""
+"""Carries out `boreal history`, which shows or discards the earlier states of a cluster."""
 
 from __future__ import annotations
 
@@ -23,6 +23,12 @@ async def look(place: Place) -> tuple[History, CatalogEntry | None]:
     async with connect(place) as remote:
         status = await of_control_plane(remote.cluster_status(), place)
         return history_of(status), await entry_if_replicated(place, remote)
+
+
+async def discard(place: Place) -> None:
+    """Give up a cluster's states before the present one."""
+    async with connect(place) as remote:
+        await of_control_plane(remote.discard_history(), place)
 
 
 def to_lines(found: History) -> list[str]:

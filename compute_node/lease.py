@@ -32,8 +32,9 @@ from boreal.types import Lsn
 from compute_node.orders import Orders
 
 _SUFFIX = ".lease"
-_BYTES = 56
-_UNTIL, _DRAINING, _DURABLE, _COMMITS_UNTIL, _REMOTE_APPLY, _DISK_FULL, _DROPS = range(7)
+_UNTIL, _DRAINING, _DURABLE, _COMMITS_UNTIL, _REMOTE_APPLY, _DISK_FULL = range(6)
+_REMEDY_AT, _REMEDY_BYTES = 48, 400
+_BYTES = _REMEDY_AT + _REMEDY_BYTES
 _NANOSECONDS = 1_000_000_000
 NOT_NEEDED = 0
 """The expiry value for no lease, as on a reader, which serves only durable, possibly stale data."""
@@ -69,7 +70,7 @@ class Lease:
         self._words = words_of(self._memory)
         self._words[_UNTIL], self._words[_DRAINING] = NOT_NEEDED, 0
         self._words[_DURABLE], self._words[_COMMITS_UNTIL] = 0, NOT_NEEDED
-        self._words[_REMOTE_APPLY] = self._words[_DISK_FULL] = self._words[_DROPS] = 0
+        self._words[_REMOTE_APPLY] = self._words[_DISK_FULL] = 0
 
     def hold_back(self) -> None:
         """Hold back all client messages until the next successful `renew`."""
@@ -116,14 +117,14 @@ class Lease:
         """
         return ctypes.c_uint64.from_buffer(self._memory, 8 * _REMOTE_APPLY)
 
-    def set_disk_full(self, *, full: bool) -> None:
-        """Refuse the clients' writes, except those that make room, or allow them again."""
-        self._words[_DISK_FULL] = full
-
-    @property
-    def drops(self) -> int:
-        """How many DROP and TRUNCATE statements have begun while writes were refused."""
-        return self._words[_DROPS]
+    def set_disk_full(self, remedy: str) -> None:
+        """Refuse the clients' writes, except those that make room, and tell them `remedy`. With an
+        empty one, allow them again.
+        """
+        if remedy:
+            text = remedy.encode()[: _REMEDY_BYTES - 1]
+            self._memory[_REMEDY_AT:] = text.ljust(_REMEDY_BYTES, b"\0")
+        self._words[_DISK_FULL] = bool(remedy)
 
     def held(self, clock: Callable[[], float]) -> bool:
         """Whether the lease is valid now, so that client messages pass. `clock` returns monotonic

@@ -67,6 +67,13 @@ class ComputeService(compute_pb2_grpc.ComputeServicer):
             end_lsn=writer.bundle_end, bytes_sent=put.bytes_sent, files_sent=put.files_sent
         )
 
+    async def DiscardHistory(
+        self, request: compute_pb2.DiscardHistoryRequest, context: _Context
+    ) -> compute_pb2.DiscardHistoryResponse:
+        """Give up the volume's states before the present one."""
+        await self._agent.writer.discard_history()
+        return compute_pb2.DiscardHistoryResponse()
+
     async def DescribeSettings(
         self, request: compute_pb2.DescribeSettingsRequest, context: _Context
     ) -> compute_pb2.DescribeSettingsResponse:

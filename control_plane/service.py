@@ -23,7 +23,7 @@ from boreal.model.identifiers import (
 )
 from boreal.model.password_salt import salt_of
 from boreal.names import FIRST
-from boreal.rpc.generated import control_pb2, control_pb2_grpc
+from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.region_port_pb2 import Envelope
 from boreal.rpc.local_calls import serve_locally
@@ -238,6 +238,17 @@ class ControlService(control_pb2_grpc.ControlServicer):
         self._catalog.get(request.cluster).admit(Operation.BACKTRACK)
         async with self._catalog_service.held(request.cluster) as entry:
             return await entry.service.Backtrack(request, lambda: entry.admit(Operation.BACKTRACK))
+
+    async def DiscardHistory(
+        self, request: compute_pb2.DiscardHistoryRequest, context: _Context
+    ) -> compute_pb2.DiscardHistoryResponse:
+        """Have the writer give up the cluster's history."""
+        self._check_promoted(request.cluster, "discarding the history")
+        async with (
+            self._catalog_service.held(request.cluster) as entry,
+            entry.service.instances.writer_agent("DiscardHistory") as agent,
+        ):
+            return await agent.DiscardHistory(request, timeout=context.time_remaining())
 
     async def RemoveInstance(
         self, request: control_pb2.RemoveInstanceRequest, context: _Context

@@ -40,6 +40,7 @@ if TYPE_CHECKING:  # services use this module, and must not load boreal.local
 _DEADLINE_S = 2.0
 _FAILOVER_DEADLINE_S = 90.0
 _BACKTRACK_DEADLINE_S = 330.0
+_DISCARD_DEADLINE_S = 300.0
 _SETTINGS_DEADLINE_S = 30.0
 _RECOVER_DEADLINE_S = 300.0
 _BUNDLE_DEADLINE_S = 60.0
@@ -126,6 +127,13 @@ class ControlClient:
             return await self._control.Backtrack(
                 request, timeout=stretched_s(_BACKTRACK_DEADLINE_S)
             )
+
+    async def discard_history(self) -> None:
+        """Give up the cluster's states before the present one."""
+        request = compute_pb2.DiscardHistoryRequest(cluster=self.cluster)
+        timeout = stretched_s(_DISCARD_DEADLINE_S)
+        with calling(CONTROL, "DiscardHistory"):
+            await self._control.DiscardHistory(request, timeout=timeout)
 
     async def remove_instance(self, name: str) -> None:
         """Make the control plane forget an instance that it did not start, and that was stopped for

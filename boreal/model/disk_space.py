@@ -10,11 +10,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self
 
+from boreal.names import FIRST
+
 RESERVE_FILE: Final = "reserve"
 """The file in a storage node's directory that reserves space, to be freed when the disk has no
 other.
 """
-REMEDY: Final = "Free space on the disk, enlarge it, or drop a snapshot, a clone or a table"
+REMEDY: Final = "Free space on the disk, enlarge it, or drop a snapshot or a clone"
 
 _MAX_HEADROOM_BYTES: Final = 512 << 20
 _MAX_RESERVE_BYTES: Final = 32 << 20
@@ -109,3 +111,11 @@ def release_reserves(fleet: Path) -> None:
     reserves = list(fleet.glob(f"sn-*/{RESERVE_FILE}"))
     for reserve in [each for each in reserves if Space.of(each.parent).is_exhausted]:
         reserve.unlink(missing_ok=True)
+
+
+def remedy_for(cluster: str) -> str:
+    """What a user can do when the writes of `cluster` are refused; empty names the first one."""
+    return (
+        f"{REMEDY}. Or drop tables, and then give up the history that still has their data with "
+        f"`boreal history --discard --cluster {cluster or FIRST}`"
+    )

@@ -86,7 +86,13 @@ def backtrack(data_dir: Path, moment: RecoveryTarget, yes: bool) -> None:
 @click.command()
 @cluster_option
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
-def history(data_dir: Path, as_json: bool) -> None:
+@click.option(
+    "--discard",
+    is_flag=True,
+    help="First give up the history on the storage nodes, the backtrack window included. That "
+    "frees the space of dropped tables, and cannot be undone.",
+)
+def history(data_dir: Path, as_json: bool, discard: bool) -> None:
     """Show how far back a cluster can be backtracked or restored.
 
     The output covers the history on the storage nodes and the backup in the archive. See
@@ -95,12 +101,16 @@ def history(data_dir: Path, as_json: bool) -> None:
     \b
     Examples:
       boreal history
+      boreal history --discard
     """
     import asyncio
     import json
 
     from boreal_cli.history import backup_lines, look, to_json, to_lines
+    from boreal_cli.history import discard as run_discard
 
+    if discard:
+        asyncio.run(run_discard(place_of(data_dir)))
     found, backup = asyncio.run(look(place_of(data_dir)))
     if as_json:
         click.echo(json.dumps(to_json(found, backup), indent=2))

@@ -54,6 +54,11 @@ class ComputeStub(object):
                 request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.TakeBundleRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.TakeBundleResponse.FromString,
                 _registered_method=True)
+        self.DiscardHistory = channel.unary_unary(
+                '/boreal.v2.Compute/DiscardHistory',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.DiscardHistoryRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.DiscardHistoryResponse.FromString,
+                _registered_method=True)
         self.Verify = channel.unary_stream(
                 '/boreal.v2.Compute/Verify',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.VerifyRequest.SerializeToString,
@@ -137,6 +142,14 @@ class ComputeServicer(object):
 
     def TakeBundle(self, request, context):
         """Takes a bundle now and returns when it is durable on a write quorum.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DiscardHistory(self, request, context):
+        """Has the storage nodes give up the volume's states before the present one, whatever the backtrack
+        window is. They free the space soon after the answer.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -247,6 +260,11 @@ def add_ComputeServicer_to_server(servicer, server):
                     servicer.TakeBundle,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.TakeBundleRequest.FromString,
                     response_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.TakeBundleResponse.SerializeToString,
+            ),
+            'DiscardHistory': grpc.unary_unary_rpc_method_handler(
+                    servicer.DiscardHistory,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.DiscardHistoryRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.DiscardHistoryResponse.SerializeToString,
             ),
             'Verify': grpc.unary_stream_rpc_method_handler(
                     servicer.Verify,
@@ -407,6 +425,33 @@ class Compute(object):
             '/boreal.v2.Compute/TakeBundle',
             boreal_dot_rpc_dot_generated_dot_compute__pb2.TakeBundleRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_compute__pb2.TakeBundleResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DiscardHistory(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.v2.Compute/DiscardHistory',
+            boreal_dot_rpc_dot_generated_dot_compute__pb2.DiscardHistoryRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_compute__pb2.DiscardHistoryResponse.FromString,
             options,
             channel_credentials,
             insecure,

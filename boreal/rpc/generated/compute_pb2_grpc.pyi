@@ -50,6 +50,10 @@ class ComputeStub:
     """
     TakeBundle: _grpc.UnaryUnaryMultiCallable[_compute_pb2.TakeBundleRequest, _compute_pb2.TakeBundleResponse]
     """Takes a bundle now and returns when it is durable on a write quorum."""
+    DiscardHistory: _grpc.UnaryUnaryMultiCallable[_compute_pb2.DiscardHistoryRequest, _compute_pb2.DiscardHistoryResponse]
+    """Has the storage nodes give up the volume's states before the present one, whatever the backtrack
+    window is. They free the space soon after the answer.
+    """
     Verify: _grpc.UnaryStreamMultiCallable[_compute_pb2.VerifyRequest, _compute_pb2.VerifyEvent]
     """Compares PostgreSQL's own pages, after a checkpoint, with what storage materializes, and the
     storage nodes with each other. Streams progress, each difference, what could not be compared, and
@@ -110,6 +114,10 @@ class ComputeAsyncStub(ComputeStub):
     """
     TakeBundle: _aio.UnaryUnaryMultiCallable[_compute_pb2.TakeBundleRequest, _compute_pb2.TakeBundleResponse]  # type: ignore[assignment]
     """Takes a bundle now and returns when it is durable on a write quorum."""
+    DiscardHistory: _aio.UnaryUnaryMultiCallable[_compute_pb2.DiscardHistoryRequest, _compute_pb2.DiscardHistoryResponse]  # type: ignore[assignment]
+    """Has the storage nodes give up the volume's states before the present one, whatever the backtrack
+    window is. They free the space soon after the answer.
+    """
     Verify: _aio.UnaryStreamMultiCallable[_compute_pb2.VerifyRequest, _compute_pb2.VerifyEvent]  # type: ignore[assignment]
     """Compares PostgreSQL's own pages, after a checkpoint, with what storage materializes, and the
     storage nodes with each other. Streams progress, each difference, what could not be compared, and
@@ -191,6 +199,16 @@ class ComputeServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_compute_pb2.TakeBundleResponse, _abc.Awaitable[_compute_pb2.TakeBundleResponse]]:
         """Takes a bundle now and returns when it is durable on a write quorum."""
+
+    @_abc_1.abstractmethod
+    def DiscardHistory(
+        self,
+        request: _compute_pb2.DiscardHistoryRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_compute_pb2.DiscardHistoryResponse, _abc.Awaitable[_compute_pb2.DiscardHistoryResponse]]:
+        """Has the storage nodes give up the volume's states before the present one, whatever the backtrack
+        window is. They free the space soon after the answer.
+        """
 
     @_abc_1.abstractmethod
     def Verify(

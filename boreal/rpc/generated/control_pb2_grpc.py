@@ -3,6 +3,7 @@
 import grpc
 import warnings
 
+from boreal.rpc.generated import compute_pb2 as boreal_dot_rpc_dot_generated_dot_compute__pb2
 from boreal.rpc.generated import control_pb2 as boreal_dot_rpc_dot_generated_dot_control__pb2
 from boreal.rpc.generated import region_port_pb2 as boreal_dot_rpc_dot_generated_dot_region__port__pb2
 
@@ -104,6 +105,11 @@ class ControlStub(object):
                 '/boreal.v2.Control/Backtrack',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.BacktrackRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.BacktrackResponse.FromString,
+                _registered_method=True)
+        self.DiscardHistory = channel.unary_unary(
+                '/boreal.v2.Control/DiscardHistory',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.DiscardHistoryRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.DiscardHistoryResponse.FromString,
                 _registered_method=True)
         self.ListClusters = channel.unary_unary(
                 '/boreal.v2.Control/ListClusters',
@@ -231,6 +237,13 @@ class ControlServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def DiscardHistory(self, request, context):
+        """Relays Compute.DiscardHistory to the cluster's writer. NotNow: there is none.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListClusters(self, request, context):
         """Every cluster, the first one first.
         """
@@ -318,6 +331,11 @@ def add_ControlServicer_to_server(servicer, server):
                     servicer.Backtrack,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.BacktrackRequest.FromString,
                     response_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.BacktrackResponse.SerializeToString,
+            ),
+            'DiscardHistory': grpc.unary_unary_rpc_method_handler(
+                    servicer.DiscardHistory,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.DiscardHistoryRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.DiscardHistoryResponse.SerializeToString,
             ),
             'ListClusters': grpc.unary_unary_rpc_method_handler(
                     servicer.ListClusters,
@@ -708,6 +726,33 @@ class Control(object):
             '/boreal.v2.Control/Backtrack',
             boreal_dot_rpc_dot_generated_dot_control__pb2.BacktrackRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_control__pb2.BacktrackResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DiscardHistory(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.v2.Control/DiscardHistory',
+            boreal_dot_rpc_dot_generated_dot_compute__pb2.DiscardHistoryRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_compute__pb2.DiscardHistoryResponse.FromString,
             options,
             channel_credentials,
             insecure,

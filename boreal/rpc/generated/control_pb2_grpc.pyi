@@ -8,6 +8,7 @@ The storage nodes serve any number of clusters. A request names its cluster; an 
 the first one.
 """
 
+from boreal.rpc.generated import compute_pb2 as _compute_pb2
 from boreal.rpc.generated import control_pb2 as _control_pb2
 from boreal.rpc.generated import region_port_pb2 as _region_port_pb2
 from collections import abc as _abc
@@ -86,6 +87,8 @@ class ControlStub:
     state, or nothing to undo; NotNow: a failover or another backtrack is under way. The cluster then
     stays as it is.
     """
+    DiscardHistory: _grpc.UnaryUnaryMultiCallable[_compute_pb2.DiscardHistoryRequest, _compute_pb2.DiscardHistoryResponse]
+    """Relays Compute.DiscardHistory to the cluster's writer. NotNow: there is none."""
     ListClusters: _grpc.UnaryUnaryMultiCallable[_control_pb2.ListClustersRequest, _control_pb2.ListClustersResponse]
     """Every cluster, the first one first."""
     ChangeSettings: _grpc.UnaryUnaryMultiCallable[_control_pb2.ChangeSettingsRequest, _control_pb2.ChangeSettingsResponse]
@@ -145,6 +148,8 @@ class ControlAsyncStub(ControlStub):
     state, or nothing to undo; NotNow: a failover or another backtrack is under way. The cluster then
     stays as it is.
     """
+    DiscardHistory: _aio.UnaryUnaryMultiCallable[_compute_pb2.DiscardHistoryRequest, _compute_pb2.DiscardHistoryResponse]  # type: ignore[assignment]
+    """Relays Compute.DiscardHistory to the cluster's writer. NotNow: there is none."""
     ListClusters: _aio.UnaryUnaryMultiCallable[_control_pb2.ListClustersRequest, _control_pb2.ListClustersResponse]  # type: ignore[assignment]
     """Every cluster, the first one first."""
     ChangeSettings: _aio.UnaryUnaryMultiCallable[_control_pb2.ChangeSettingsRequest, _control_pb2.ChangeSettingsResponse]  # type: ignore[assignment]
@@ -285,6 +290,14 @@ class ControlServicer(metaclass=_abc_1.ABCMeta):
         state, or nothing to undo; NotNow: a failover or another backtrack is under way. The cluster then
         stays as it is.
         """
+
+    @_abc_1.abstractmethod
+    def DiscardHistory(
+        self,
+        request: _compute_pb2.DiscardHistoryRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_compute_pb2.DiscardHistoryResponse, _abc.Awaitable[_compute_pb2.DiscardHistoryResponse]]:
+        """Relays Compute.DiscardHistory to the cluster's writer. NotNow: there is none."""
 
     @_abc_1.abstractmethod
     def ListClusters(

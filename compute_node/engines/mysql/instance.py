@@ -283,6 +283,12 @@ class MysqlInstance(Instance):
         """Take and store a bundle, which for MySQL is the table of the volume's files."""
         return await self._require_writer().bundles.take()
 
+    async def discard_history(self) -> None:
+        """Give up the states before the present one, and the closed binlogs."""
+        if (disk_full := self._require_writer().disk_full) is None:
+            raise NotNow("the writer does not serve yet")
+        await disk_full.discard_history()
+
     async def list_hot_pages(self) -> str:
         """Return an empty list of hot pages, because a promoted reader starts with an empty
         cache.

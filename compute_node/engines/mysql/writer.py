@@ -81,6 +81,8 @@ class Writer:
             collect=self._collect_bundle,
             on_stored=self._horizons.bundle_stored,
         )
+        self.disk_full: DiskFullHandler | None = None
+        """The handler of full storage; None until clients are admitted."""
         self._prepare_start(durable)
 
     def _prepare_start(self, durable: DurableState) -> None:
@@ -181,8 +183,8 @@ class Writer:
         """
         purger = BinlogPurger(self._context, self.durable_state, self.publisher)
         steps = MysqlSteps(server.mysqld, self.durable_state)
-        disk_full = DiskFullHandler(
-            self._context.storage, self.shipper, self.bundles, server.lease, steps
+        disk_full = self.disk_full = DiskFullHandler(
+            self._context.config.cluster, self.shipper, self.bundles, server.lease, steps
         )
         self.shipper.thread.serve(self._connection)
         async with TaskGroup() as group:

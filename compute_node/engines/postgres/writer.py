@@ -138,6 +138,9 @@ class Writer:
             collect=self._collect_bundle,
             on_stored=self._horizons.bundle_stored,
         )
+        self.disk_full = DiskFullHandler(
+            context.config.cluster, self.shipper, self.bundles, context.lease, ServerSteps()
+        )
         stream.send_status(plan.end, plan.end)
 
     @property
@@ -167,10 +170,7 @@ class Writer:
                 group.create_task(self.shipper.run(), name="shipper")
                 group.create_task(self._ship(), name="ship")
                 await self._serving.wait()
-                disk_full = DiskFullHandler(
-                    self._context.storage, self.shipper, self.bundles, self.lease, ServerSteps()
-                )
-                group.create_task(disk_full.run(), name="full disk")
+                group.create_task(self.disk_full.run(), name="full disk")
                 group.create_task(self._renew_lease(), name="lease")
                 group.create_task(self._advance_horizons(), name="GC horizons")
                 group.create_task(

@@ -17,7 +17,7 @@ struct lease_file
 	uint64_t commits_until_ns;	   /* rds.global_db_rpo; 0: no limit */
 	uint64_t remote_apply_commits; /* in progress; the server writes it */
 	uint64_t disk_full;			   /* not 0: clients' writes are refused */
-	uint64_t drops;				   /* begun under `disk_full`; the server writes it */
+	char disk_full_remedy[400];	   /* for their error; the last byte is always 0 */
 };
 
 static inline bool

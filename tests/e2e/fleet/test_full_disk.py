@@ -5,6 +5,8 @@ Method: one fleet with a cluster of each engine, on a tmpfs that another program
 
 from __future__ import annotations
 
+import json
+import re
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -72,17 +74,26 @@ def rows_of(cluster):
 
 
 def assert_only_reads(cluster, rows):
+    """Return the command that the refusal of a write names."""
     await_writer(cluster, refuses=True)
     assert rows_of(cluster) == rows
     for write in ("insert into kept values (default)", "create index more on kept (id)"):
-        with pytest.raises((psycopg.errors.DiskFull, pymysql.Error), match="disks are full"):
+        with pytest.raises((psycopg.errors.DiskFull, pymysql.Error), match="disks are full") as no:
             cluster.query(write)
+    (command,) = re.findall(r"`boreal (.*?)`", str(no.value))
+    name = "shop" if isinstance(cluster, MysqlCluster) else "main"
+    assert command == f"history --discard --cluster {name}"
+    return command.split()
 
 
 def assert_writes(cluster, rows):
     await_writer(cluster, refuses=False)
     cluster.query("insert into kept values (default)")
     assert rows_of(cluster) == rows + 1
+
+
+def oldest_state(cluster):
+    return json.loads(cluster.boreal("history", "--json"))["oldest_lsn"]
 
 
 def wal_starts(cluster):
@@ -114,7 +125,7 @@ def test_another_program_fills_the_disk(disk, clusters):
 
 
 @pytest.mark.long
-def test_a_statement_fills_the_disk_and_dropping_tables_frees_it(disk, clusters):
+def test_a_statement_fills_the_disk_and_discarding_dropped_tables_frees_it(disk, clusters):
     postgres, mysql = clusters
     before = {cluster: (rows_of(cluster), wal_starts(cluster)) for cluster in clusters}
     with ThreadPoolExecutor() as threads:
@@ -125,12 +136,16 @@ def test_a_statement_fills_the_disk_and_dropping_tables_frees_it(disk, clusters)
         assert "interrupted" in str(slow.exception())
     full_mib = disk.used_mib
     with disk.filled(leaving_mib=100):  # or a checkpoint could free enough local WAL
-        for cluster, (rows, _) in before.items():
-            assert_only_reads(cluster, rows)
+        advice = {cluster: assert_only_reads(cluster, before[cluster][0]) for cluster in clusters}
+        oldest = {cluster: oldest_state(cluster) for cluster in clusters}
         size = "select pg_relation_size('big')"
         until(lambda: postgres.query(size) == [(0,)], "autovacuum to truncate the failed insert")
         for cluster in reversed(clusters):
             cluster.query("drop table big")
+        for cluster in reversed(clusters):  # PostgreSQL's drop has time to do harm meanwhile
+            assert oldest_state(cluster) == oldest[cluster]
+            postgres.boreal(*advice[cluster])
+            assert oldest_state(cluster) != oldest[cluster]
     for cluster, (rows, starts) in before.items():
         until(lambda c=cluster, old=starts: not {*wal_starts(c)} & {*old}, "WAL to be deleted")
         assert_writes(cluster, rows)

@@ -9,18 +9,17 @@
 #include <string.h>
 
 /* Prefixes of sql_statement_names. */
-static const char *const drops[] = {"drop_table", "drop_db", "truncate", NULL};
 static const char *const writes[] = {"insert",	"replace", "update",   "delete", "load",
 									 "create_", "alter_",  "optimize", NULL};
 
 static bool (*is_disk_full)(void);
-static void (*count_drop)(void);
+static const char *(*disk_full_remedy)(void);
 
 void
 init_disk_full(void)
 {
 	is_disk_full = (bool (*)(void)) dlsym(RTLD_DEFAULT, "boreal_disk_full");
-	count_drop = (void (*)(void)) dlsym(RTLD_DEFAULT, "boreal_count_drop");
+	disk_full_remedy = (const char *(*)(void) ) dlsym(RTLD_DEFAULT, "boreal_disk_full_remedy");
 }
 
 bool
@@ -40,14 +39,9 @@ refuse_on_full_disk(Session *session, const QueryEvent *event)
 
 	if (!is_disk_full || !is_disk_full() || !is_client(session) || is_import_applier(session))
 		return false;
-	if (is_among(command, drops))
-		count_drop();
 	if (!is_among(command, writes))
 		return false;
-	raise_error(ER_DISK_FULL,
-				"Cannot write: the storage nodes' disks are full. Free space on the disk, enlarge "
-				"it, or drop a snapshot, a clone or a table. Dropping a table now also gives up "
-				"the restore window before it",
-				0);
+	raise_error(ER_DISK_FULL, "Cannot write: the storage nodes' disks are full. %s", 0,
+				disk_full_remedy());
 	return true;
 }

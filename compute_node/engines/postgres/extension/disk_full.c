@@ -27,7 +27,7 @@ typedef enum { OTHER, WRITE, DROP } StatementKind;
 static ExecutorRun_hook_type next_run;
 static ProcessUtility_hook_type disk_full_next_utility;
 static bool (*is_disk_full)(void);
-static void (*count_drop)(void);
+static const char *(*disk_full_remedy)(void);
 static bool (*wal_outruns_disk)(uint64 end);
 
 static StatementKind running; /* the outermost write or drop; it decides for those within it */
@@ -39,8 +39,7 @@ refuse_write(void)
 {
 	ereport(ERROR,
 			(errcode(ERRCODE_DISK_FULL), errmsg("cannot write: the storage nodes' disks are full"),
-			 errhint("Free space on the disk, enlarge it, or drop a snapshot, a clone or a table. "
-					 "Dropping a table now also gives up the restore window before it.")));
+			 errhint("%s.", disk_full_remedy())));
 }
 
 /*
@@ -67,8 +66,8 @@ begin_statement(StatementKind kind)
 {
 	if (kind == OTHER || running != OTHER || !MyProcPort || is_agent_session())
 		return false;
-	if (is_disk_full())
-		(kind == DROP ? count_drop : refuse_write)();
+	if (kind == WRITE && is_disk_full())
+		refuse_write();
 	canceled = false;
 	if (kind == WRITE)
 	{
@@ -204,7 +203,7 @@ void
 init_disk_full(void)
 {
 	is_disk_full = (bool (*)(void)) dlsym(RTLD_DEFAULT, "boreal_disk_full");
-	count_drop = (void (*)(void)) dlsym(RTLD_DEFAULT, "boreal_count_drop");
+	disk_full_remedy = (const char *(*)(void) ) dlsym(RTLD_DEFAULT, "boreal_disk_full_remedy");
 	wal_outruns_disk = (bool (*)(uint64)) dlsym(RTLD_DEFAULT, "boreal_wal_outruns_disk");
 	if (!is_disk_full)
 		return;

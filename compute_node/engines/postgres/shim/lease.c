@@ -46,10 +46,10 @@ boreal_disk_full(void)
 	return lease && lease_disk_full(lease);
 }
 
-EXPORT void
-boreal_count_drop(void)
+EXPORT const char *
+boreal_disk_full_remedy(void)
 {
-	__atomic_add_fetch(&lease->drops, 1, __ATOMIC_SEQ_CST);
+	return lease->disk_full_remedy;
 }
 
 /* Whether the WAL up to `end` could fill this disk, once six nodes have stored and indexed it. */
