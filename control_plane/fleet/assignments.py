@@ -15,7 +15,7 @@ from boreal.rpc.generated.control_pb2 import Branch, StorageHeartbeatResponse
 from boreal.types import NodeName, VolumeId
 from control_plane import wire
 from control_plane.catalog.store import Catalog
-from control_plane.cluster import branches
+from control_plane.cluster.branches import Branch as StoredBranch
 from control_plane.cluster.durable_state import DurableState
 from control_plane.fleet.missed_branches import missed_branches
 from control_plane.fleet.model import Group, GroupId, NodeState
@@ -30,7 +30,7 @@ class _Assignment:
     groups: list[fleet_pb2.ProtectionGroup]
     surplus: list[VolumeId] | None = None
     """The volumes that the node holds but does not need; None until they are computed."""
-    missed: dict[VolumeId, branches.Branch] | None = None
+    missed: dict[VolumeId, StoredBranch] | None = None
     """The branches that the node lacks and can make by itself; None until they are computed."""
 
 
@@ -97,7 +97,7 @@ class Assignments:
         assignment = self._of(name)
         assignment.surplus = assignment.missed = None
 
-    def _missed(self, name: NodeName) -> dict[VolumeId, branches.Branch]:
+    def _missed(self, name: NodeName) -> dict[VolumeId, StoredBranch]:
         assignment = self._of(name)
         if assignment.missed is None:
             wanted = []

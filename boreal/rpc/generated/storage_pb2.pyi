@@ -346,7 +346,7 @@ class AppendRequest(_message.Message):
     bundle is replayed from below it (0: unknown).
     """
     reclaim_lsn: _builtins.int
-    """The user has dropped data below this LSN to make room on a full disk. The node gives up the
+    """The user has asked to discard the history below this LSN, to make room. The node gives up the
     states before it, and collects their garbage at once (0: no request).
     """
     @_builtins.property

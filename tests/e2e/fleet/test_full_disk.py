@@ -125,7 +125,7 @@ def test_another_program_fills_the_disk(disk, clusters):
 
 
 @pytest.mark.long
-def test_a_statement_fills_the_disk_and_discarding_dropped_tables_frees_it(disk, clusters):
+def test_a_statement_fills_the_disk_and_dropping_tables_frees_it(disk, clusters):
     postgres, mysql = clusters
     before = {cluster: (rows_of(cluster), wal_starts(cluster)) for cluster in clusters}
     with ThreadPoolExecutor() as threads:
