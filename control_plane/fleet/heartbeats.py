@@ -76,7 +76,7 @@ class StorageHeartbeats:
         answer = self._assignments.answer(name, request.groups_version)
         answer.MergeFrom(self._wal_retention())
         answer.backtrack_window_s.update(self._windows.by_volume())
-        report.coming.update(branch.volume_id for branch in answer.branches)
+        report.coming.update(each.volume_id for each in (*answer.branches, *answer.missed_branches))
         return answer
 
     def _tick_clusters(self, name: NodeName, *, returned: bool) -> None:

@@ -225,7 +225,7 @@ class Heartbeat:
             for branch in self._membership.branches
             if branch.HasField("point") and self._membership.may_create(VolumeId(branch.volume_id))
         }
-        return announced | self._volumes.coming
+        return announced.union(self._volumes.coming, self._membership.missed_branches)
 
     def _broken(self) -> list[control_pb2.SegmentReport]:
         absent = [
