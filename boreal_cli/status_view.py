@@ -334,8 +334,8 @@ def _full_disks(report: Json, width: int) -> list[Line]:
     free = f" ({size(min(node['free_bytes'] for node in full))} free)" if full else ""
     if any(row.get("refuses_writes") for row in report["compute"]):
         text = (
-            f"writes are refused: the storage nodes' disks are full{free}. {REMEDY}. Dropping a "
-            "table now also gives up the restore window before it"
+            f"writes are refused: the storage nodes' disks are full{free}. {REMEDY}. To free the "
+            "space of dropped tables, see `boreal docs durability`"
         )
         return wrapped([(text, "bold red")], width)
     text = f"full disk on {listed([node['name'] for node in full])}{free}. {REMEDY}"

@@ -175,9 +175,9 @@ class Instance(ABC):
     async def take_bundle(self) -> BundlePut:
         """Take a bundle and store it on a write quorum. Writer only."""
 
+    @abstractmethod
     async def discard_history(self) -> None:
         """Give up the volume's states before the present one. Writer only."""
-        raise BadUsage("this engine cannot discard its history")
 
     @abstractmethod
     async def list_hot_pages(self) -> str:

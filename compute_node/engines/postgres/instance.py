@@ -269,6 +269,10 @@ class PostgresInstance(Instance):
         """Take and store a bundle, which is a base backup without relation files."""
         return await self._require_writer().bundles.take()
 
+    async def discard_history(self) -> None:
+        """Give up the states before the present one."""
+        await self._require_writer().disk_full.discard_history()
+
     async def list_hot_pages(self) -> str:
         """Return the list of the pages in shared_buffers, for a reader's prewarm."""
         return await self._hot_pages.list_local()
