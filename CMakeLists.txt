@@ -114,3 +114,4 @@ endforeach()
 boreal_library(boreal_mysql_plugin compute_node/engines/mysql/plugin)
 
 include(build_support/extensions.cmake)
+install(DIRECTORY "${LOCALE_SOURCES}/" DESTINATION boreal_libraries/i18n)

@@ -1,31 +1,19 @@
 """Downloads the sources of the third-party extensions that every PostgreSQL of Boreal gets.
 
-They are the projects' own release archives, pinned by their checksums. Debian's mirrors are asked
-first. They drop a release once no suite has it, so each has two more addresses: the project's tag
-on GitHub, and Debian's snapshots. extensions.cmake compiles them.
+They are the projects' own release archives, from a Debian mirror, the project's tag on GitHub or
+Debian's snapshots. extensions.cmake compiles them.
 """
 
 from __future__ import annotations
 
 import gzip
-import hashlib
 import io
-import os
 import tarfile
 import tempfile
-import zlib
 from dataclasses import dataclass
-from http.client import HTTPException
 from pathlib import Path
-from urllib.request import urlopen
 
-_MIRROR_VARIABLE = "BOREAL_DEBIAN_MIRROR"
-_MIRROR = "https://deb.debian.org/debian"
-_GITHUB = "https://github.com"
-_SNAPSHOTS = "https://snapshot.debian.org/file"
-"""Debian's archive of the files that have left its mirrors. It names a file by its SHA-1."""
-_TIMEOUT_S = 30
-_MAX_TAR_BYTES = 64 * 2**20
+import pinned_downloads
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,35 +85,14 @@ def obtain(source: Source, directory: Path) -> Path:
             with tarfile.open(fileobj=io.BytesIO(_download(source))) as archive:
                 archive.extractall(Path(name, "source"), filter="data")
             (unpacked,) = Path(name, "source").iterdir()
-            publish(unpacked, home)
+            pinned_downloads.publish(unpacked, home)
     return home
 
 
-def publish(complete: Path, home: Path) -> None:
-    """Rename a directory to `home`, unless a concurrent build has already put its own there."""
-    try:
-        complete.rename(home)
-    except OSError:
-        if not home.exists():
-            raise
-
-
 def _download(source: Source) -> bytes:
-    mirror, package = os.environ.get(_MIRROR_VARIABLE) or _MIRROR, source.package
-    in_pool = f"pool/main/{package[0]}/{package}/{package}_{source.version}.orig.tar.gz"
-    reasons = []
-    for url in (
-        f"{mirror.rstrip('/')}/{in_pool}",
-        f"{_GITHUB}/{source.on_github}",
-        f"{_SNAPSHOTS}/{source.sha1}",
-    ):
-        try:
-            with urlopen(url, timeout=_TIMEOUT_S) as response:  # noqa: S310 - the checksum decides
-                content = gzip.GzipFile(fileobj=response).read(_MAX_TAR_BYTES)
-        except (OSError, EOFError, HTTPException, ValueError, zlib.error) as error:
-            reasons.append(f"{url}: {error}")
-            continue
-        if hashlib.sha256(content).hexdigest() == source.sha256:
-            return content
-        reasons.append(f"{url}: its checksum differs")
-    raise OSError(f"{'; '.join(reasons)}. {_MIRROR_VARIABLE} can name another Debian mirror")
+    urls = (
+        pinned_downloads.in_debian(source.package, source.version, "gz"),
+        pinned_downloads.on_github(source.on_github),
+        pinned_downloads.in_snapshots(source.sha1),
+    )
+    return pinned_downloads.download(urls, source.sha256, gzip.open)

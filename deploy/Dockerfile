@@ -64,8 +64,10 @@ ARG BOREAL_BUILT_LIBRARIES=""
 ARG BOREAL_CONDA_CHANNEL
 ARG BOREAL_DEBIAN_MIRROR
 # The metadata needs a README. With the real one, each edit of it would compile the C again.
+# The locale's sources go, because the system below has the locale.
 RUN touch README.md && BOREAL_BUILD_INPUTS=/wheels/build-inputs \
-    python3 -m pip --python /opt/boreal install --quiet --no-deps . && rm -rf /root/.cache
+    python3 -m pip --python /opt/boreal install --quiet --no-deps . \
+    && rm -rf /root/.cache /opt/boreal/lib/python3.14/site-packages/boreal_libraries/i18n
 
 # --- PostgreSQL and MySQL --------------------------------------------------------------------------
 FROM dependencies AS engines

@@ -2,7 +2,8 @@
 
 A machine without `en_US.UTF-8` gets it compiled into the download cache, which needs no root, and
 LOCPATH leads the servers there. glibc ignores its locale archive while that variable is set, so the
-archive's locales are compiled too: databases may depend on them.
+archive's locales are compiled too: databases may depend on them. Boreal has the sources of `en_US`
+for a machine that lacks those too.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from typing import Any, Final
 from boreal.engines import POSTGRES
 from boreal.engines.downloads import cached_download
 from boreal.errors import BadUsage
-from boreal.system import cached_files
+from boreal.system import cached_files, libraries
 from boreal.system.accounts import Account
 
 DEFAULT: Final = "C.UTF-8"
@@ -36,6 +37,7 @@ FALLBACK: Final = (
     f"text sorts by code point ({DEFAULT}) and not as on Aurora, because this machine lacks "
     f"{AURORA}. {REMEDY}; only new clusters get it"
 )
+_SYSTEM_SOURCES: Final = "/usr/share/i18n"
 _NAME: Final = re.compile(r"[A-Za-z][\w.@-]{0,62}", re.ASCII)
 _TIMEOUT_S: Final = 300.0
 
@@ -99,13 +101,15 @@ def of_new_cluster(name: str | None, engine: str, warn: Callable[[str], None]) -
 
 
 def _compile(names: list[str], directory: Path, lister: str) -> None:
+    # The system's sources come first: existing databases were sorted by them.
+    sources = f"{_SYSTEM_SOURCES}:{libraries.find('i18n') or ''}"
     with tempfile.TemporaryDirectory(prefix="boreal-locales-") as scratch:
         for name in names:
             source, charmap = re.sub(r"\.[^@]*", "", name), _charmap(name, {}) or "UTF-8"
             command = ["localedef", "-i", source, "-f", charmap, f"{scratch}/{name}"]
             subprocess.run(
                 command,
-                env={"PATH": _search_path()},
+                env={"PATH": _search_path(), "I18NPATH": sources},
                 capture_output=True,
                 timeout=_TIMEOUT_S,
                 check=True,

@@ -3,17 +3,18 @@
 Method: a directory of downloads that lacks one of them, and mirrors that are empty directories.
 """
 
-import importlib
 import platform
-from pathlib import Path
 
+import build_inputs
+import locale_sources
+import pinned_downloads
 import pytest
-
-from build_support.extension_sources import SOURCES
+from extension_sources import SOURCES
 
 CONDA = f"conda-{platform.machine()}"
 DOWNLOADS = {
     CONDA: r"PostgreSQL 17's headers: .*BOREAL_CONDA_CHANNEL",
+    f"glibc-{locale_sources.VERSION}": r"en_US.UTF-8: .*BOREAL_DEBIAN_MIRROR",
     **{
         f"{each.name}-{each.version}": rf"{each.name} {each.version}: .*BOREAL_DEBIAN_MIRROR"
         for each in SOURCES
@@ -21,20 +22,18 @@ DOWNLOADS = {
 }
 
 
-@pytest.fixture
-def build_inputs(tmp_path, monkeypatch):
-    monkeypatch.syspath_prepend(Path(__file__).parents[2] / "build_support")
-    module, empty = importlib.import_module("build_inputs"), (tmp_path / "empty").as_uri()
+@pytest.fixture(autouse=True)
+def empty_mirrors(tmp_path, monkeypatch):
+    empty = (tmp_path / "empty").as_uri()
     monkeypatch.setenv("BOREAL_BUILD_INPUTS", str(tmp_path))
     for variable in ("BOREAL_CONDA_CHANNEL", "BOREAL_DEBIAN_MIRROR"):
         monkeypatch.setenv(variable, empty)
     for address in ("_GITHUB", "_SNAPSHOTS"):
-        monkeypatch.setattr(module.extension_sources, address, empty)
-    return module
+        monkeypatch.setattr(pinned_downloads, address, empty)
 
 
 @pytest.mark.parametrize("missing", DOWNLOADS)
-def test_the_build_stops_until_it_has_every_download(build_inputs, tmp_path, missing):
+def test_the_build_stops_until_it_has_every_download(tmp_path, missing):
     for name in DOWNLOADS.keys() - {missing}:
         (tmp_path / name).mkdir()
     with pytest.raises(SystemExit, match=DOWNLOADS[missing]) as failure:

@@ -8,11 +8,11 @@ import hashlib
 import io
 import tarfile
 
+import pinned_downloads
 import pytest
+from extension_sources import SOURCES, Source, obtain
 
 from boreal.engines.majors import MAJORS
-from build_support import extension_sources
-from build_support.extension_sources import SOURCES, Source, obtain
 
 
 def _archive(text):
@@ -43,8 +43,8 @@ def offer(tmp_path, monkeypatch):
                 (tmp_path / place).write_bytes(content)
 
     monkeypatch.setenv("BOREAL_DEBIAN_MIRROR", (tmp_path / "mirror").as_uri())
-    monkeypatch.setattr(extension_sources, "_GITHUB", (tmp_path / "tags").as_uri())
-    monkeypatch.setattr(extension_sources, "_SNAPSHOTS", (tmp_path / "files").as_uri())
+    monkeypatch.setattr(pinned_downloads, "_GITHUB", (tmp_path / "tags").as_uri())
+    monkeypatch.setattr(pinned_downloads, "_SNAPSHOTS", (tmp_path / "files").as_uri())
     return offer
 
 
@@ -76,7 +76,7 @@ def test_the_slower_of_two_builds_uses_the_directory_of_the_faster(tmp_path):
     for build in ("faster", "slower"):
         (tmp_path / build).mkdir()
         (tmp_path / build / "example.c").write_text(build)
-        extension_sources.publish(tmp_path / build, tmp_path / "home")
+        pinned_downloads.publish(tmp_path / build, tmp_path / "home")
     assert (tmp_path / "home/example.c").read_text() == "faster"
 
 
