@@ -91,6 +91,8 @@ def _writer(summary: control_pb2.ClusterSummary, entry: CatalogEntry) -> Cell | 
     membership = entry.state.membership
     if entry.state.quorum_problem:
         return Cell("no write quorum", "bold red")
+    if entry.state.writer_problem:
+        return Cell("does not answer", "bold red")
     if membership.global_cluster and not membership.primary:
         return Cell(f"in {membership.primary_region}", "dim")
     if writer := summary.writer and find_instance(entry.spec, summary.writer):

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 
 from boreal.client.control import Place, connect, if_reachable, of_control_plane
+from boreal.client.event_severity import Severity, severity_of
 from boreal.operations.printable import printable
 from boreal.operations.status import Json
 from boreal.rpc.generated import control_pb2
@@ -15,47 +16,10 @@ from boreal_cli.table import Cell, Line, line
 
 _FOLLOW_POLL_S = 0.3
 _STYLES = {
-    control_pb2.Event.FAILOVER_STARTED: "yellow",
-    control_pb2.Event.FAILOVER_COMPLETED: "bold green",
-    control_pb2.Event.FAILOVER_FAILED: "bold red",
-    control_pb2.Event.INSTANCE_LOST: "red",
-    control_pb2.Event.BACKTRACK_STARTED: "yellow",
-    control_pb2.Event.BACKTRACK_COMPLETED: "bold green",
-    control_pb2.Event.BACKTRACK_FAILED: "bold red",
-    control_pb2.Event.BACKUP_FAILING: "bold red",
-    control_pb2.Event.BACKUP_RESUMED: "bold green",
-    control_pb2.Event.BACKUP_GAP: "bold red",
-    control_pb2.Event.RESTORE_STARTED: "yellow",
-    control_pb2.Event.RESTORE_COMPLETED: "bold green",
-    control_pb2.Event.RESTORE_FAILED: "bold red",
-    control_pb2.Event.PROMOTED: "bold green",
-    control_pb2.Event.GLOBAL_SWITCHOVER_STARTED: "yellow",
-    control_pb2.Event.GLOBAL_SWITCHOVER_COMPLETED: "bold green",
-    control_pb2.Event.GLOBAL_SWITCHOVER_FAILED: "bold red",
-    control_pb2.Event.GLOBAL_FAILOVER_STARTED: "yellow",
-    control_pb2.Event.GLOBAL_FAILOVER_COMPLETED: "bold green",
-    control_pb2.Event.GLOBAL_FOLLOWING: "bold green",
-    control_pb2.Event.GLOBAL_TAIL_SAVED: "bold red",
-    control_pb2.Event.GLOBAL_RESEEDING: "yellow",
-    control_pb2.Event.UPGRADE_STARTED: "yellow",
-    control_pb2.Event.UPGRADE_COMPLETED: "bold green",
-    control_pb2.Event.UPGRADE_FAILED: "bold red",
-    control_pb2.Event.BLUE_GREEN_AVAILABLE: "green",
-    control_pb2.Event.BLUE_GREEN_INVALID: "bold red",
-    control_pb2.Event.BLUE_GREEN_SWITCHOVER_STARTED: "yellow",
-    control_pb2.Event.BLUE_GREEN_SWITCHOVER_COMPLETED: "bold green",
-    control_pb2.Event.BLUE_GREEN_SWITCHOVER_FAILED: "bold red",
-    control_pb2.Event.STORAGE_REPAIRED: "yellow",
-    control_pb2.Event.STORAGE_DAMAGED: "bold red",
-    control_pb2.Event.STORAGE_EVICTED: "red",
-    control_pb2.Event.STORAGE_NODE_LOST: "red",
-    control_pb2.Event.STORAGE_NODE_BACK: "green",
-    control_pb2.Event.WRITE_QUORUM_LOST: "bold red",
-    control_pb2.Event.WRITE_QUORUM_BACK: "bold green",
-    control_pb2.Event.STORAGE_FULL: "bold red",
-    control_pb2.Event.STORAGE_AVAILABLE: "green",
-    control_pb2.Event.STORAGE_REPLACEMENT_STARTED: "yellow",
-    control_pb2.Event.STORAGE_REPLACEMENT_COMPLETED: "bold green",
+    Severity.ROUTINE: "",
+    Severity.SUCCESS: "bold green",
+    Severity.WARNING: "yellow",
+    Severity.FAILURE: "bold red",
 }
 
 
@@ -89,7 +53,7 @@ def to_line(event: control_pb2.Event) -> Line:
     is_long = kind.startswith(("global ", "storage replacement "))
     return line(
         Cell(f"{at:%Y-%m-%d %H:%M:%S}.{event.unix_ms % 1000:03}  ", "dim"),
-        Cell(f"{kind:<27} " if is_long else f"{kind:<20} ", _STYLES.get(event.kind, "")),
+        Cell(f"{kind:<27} " if is_long else f"{kind:<20} ", _STYLES[severity_of(event)]),
         "" if is_long else f"{event.identifier or event.instance:<6} ",
         printable(event.text or event.message),
         Cell(took, "bold"),

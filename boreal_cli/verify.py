@@ -23,11 +23,12 @@ from boreal.local.command_lines import key_option
 from boreal.names import FIRST, is_storage_node
 from boreal.operations import current
 from boreal.operations.regions.membership import is_secondary
+from boreal.operations.running import check_running
 from boreal.operations.storage import listing
 from boreal.rpc.generated import compute_pb2
 from boreal.types import Fork, format_lsn
 from boreal_cli.reader_rows import ReaderComparison, Totals, instance_logins
-from boreal_cli.remote.addresses import check_running, entry_of
+from boreal_cli.remote.addresses import entry_of
 from boreal_launcher import AS_MODULE
 
 _BETWEEN_NODES = "compared between nodes only"
@@ -56,7 +57,7 @@ def check_verifiable(place: Place, nodes: Sequence[str]) -> None:
     else:
         entry = asyncio.run(entry_of(place))
         secondary, fleet = is_secondary(entry), ""
-        check_running(entry)
+        check_running(place, entry)
         asyncio.run(_check_nodes(place, nodes))
     if secondary:
         raise BadUsage(

@@ -24,8 +24,8 @@ def described(entry: CatalogEntry, before: Object, now: datetime) -> Object:
     elif state.HasField("restore"):
         reason = "Importing" if spec.origin.physical_import else "Restoring"
         message = _progress(state.restore)
-    elif state.quorum_problem:
-        reason, message = "NoWriteQuorum", state.quorum_problem
+    elif outage := state.quorum_problem or state.writer_problem:
+        reason, message = "NoWriteQuorum" if state.quorum_problem else "NoWriter", outage
     elif spec.power == ClusterSpec.PAUSED and wanted:
         reason, message = "Paused", "it is idle; the next connection resumes it"
     elif writer:

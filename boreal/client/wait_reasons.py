@@ -111,5 +111,6 @@ class ClusterReasons:
             error = state.start_failures[failing[0]].error
             return Reason(f"{failing[0]} cannot start: {error}", is_final=bool(failed))
         green = state.blue_green.problem if state.blue_green.replication_fails else ""
-        error = state.error or state.restore.error or state.quorum_problem or green
+        outage = state.quorum_problem or state.writer_problem
+        error = state.error or state.restore.error or outage or green
         return Reason(error or state.backup.error)

@@ -10,6 +10,7 @@ from boreal.client.capacity import PAUSE_AFTER_S, scales_to_zero
 from boreal.client.control import ControlClient, Place, connect, if_reachable
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BadUsage, NotNow
+from boreal.operations.running import check_running
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.compute_pb2 import Activity
 
@@ -62,14 +63,13 @@ async def _first_may_pause(control: ControlClient) -> bool:
 
 
 def resume(place: Place) -> None:
-    """Resume the cluster if it is paused. Raises BadUsage if it is stopped."""
+    """Resume the cluster if it is paused. Raises BadUsage if it is stopped or has no instance."""
 
     async def hold_briefly() -> None:
         async with resumed(place), connect(place) as control:
             entry = await if_reachable(control.catalog.get(place.name))
-        if entry and entry.spec.power == ClusterSpec.STOPPED:
-            start = f"boreal up --cluster {place.name}" if place.name else "boreal up"
-            raise BadUsage(f"the cluster {entry.spec.name} is stopped; `{start}` starts it")
+        if entry:
+            check_running(place, entry)
 
     asyncio.run(hold_briefly())
 

@@ -299,7 +299,7 @@ async def _admit(place: Place, name: str, access: ArchiveAccess) -> None:
     """
     async with connect(place) as control:
         if await of_control_plane(control.catalog.find(name), place):
-            raise BadUsage(f"there is a cluster {name} already; `boreal drop {name}` deletes it")
+            raise BadUsage(f"there is a cluster {name} already; choose another name")
         await control.backups.grant_access(name, access)
 
 

@@ -8,7 +8,7 @@ from boreal.model.identifiers import get_instance
 from boreal.names import HOST, PUBLISHED_PORT
 from boreal.operations.current import NOT_A_MEMBER
 from boreal.operations.regions.membership import is_secondary
-from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 
 
 async def entry_of(place: RemoteCluster) -> CatalogEntry:
@@ -21,15 +21,6 @@ async def entry_of(place: RemoteCluster) -> CatalogEntry:
             "cluster of it"
         )
     return entry
-
-
-def check_running(entry: CatalogEntry) -> None:
-    """Raise BadUsage if a cluster is stopped or has no instance. A paused one resumes by itself."""
-    name = entry.spec.name
-    if entry.spec.power == ClusterSpec.STOPPED:
-        raise BadUsage(f"the cluster {name} is stopped; `aws rds start-db-cluster` starts it")
-    if not entry.spec.instances:
-        raise BadUsage(f"{name} has no instance; `boreal add-reader --cluster {name}` adds one")
 
 
 def cluster_address(entry: CatalogEntry, *, reader: bool = False) -> tuple[str, int]:

@@ -70,6 +70,8 @@ def _login(
         # An exposed port is an endpoint's. At its own, an instance shows what a failed script left.
         config = config.with_fleet(exposure=Exposure())
     host, port = _local_address(config, reader, instance, global_)
+    if program and not (instance or global_):
+        _check_running(config)
     return Login(
         engine=config.engine,
         host=host,
@@ -78,6 +80,20 @@ def _login(
         major=config.major,
         authority=None if global_ else config.fleet.url_authority,  # as `config.global_dsn`
     )
+
+
+def _check_running(config: ClusterConfig) -> None:
+    """Raise BadUsage if a local cluster is stopped or has no instance.
+
+    The control plane is asked only if no instance runs, because loading gRPC takes long.
+    """
+    runs = any(look(config.data_dir, name).alive for name in config.instance_names)
+    if not (runs or config.why_no_control_plane()):
+        import asyncio
+
+        from boreal.operations.running import ask_if_running
+
+        asyncio.run(ask_if_running(config))
 
 
 def _check_engine(program: str | None, engine: str, where: str) -> None:
@@ -93,6 +109,7 @@ def _check_engine(program: str | None, engine: str, where: str) -> None:
 async def _remote_login(
     place: RemoteCluster, program: str | None, reader: bool, instance: str | None, global_: bool
 ) -> Login:
+    from boreal.operations.running import check_running
     from boreal_cli.remote import addresses
     from boreal_cli.remote.password import log_in
 
@@ -102,7 +119,7 @@ async def _remote_login(
     if global_:
         return await log_in(place, entry, addresses.global_address(entry))
     if program:
-        addresses.check_running(entry)
+        check_running(place, entry)
     if instance:
         return await log_in(place, entry, addresses.instance_address(entry, instance))
     return await log_in(place, entry, addresses.cluster_address(entry, reader=reader))

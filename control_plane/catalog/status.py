@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from boreal.engines.versions import version_of
 from boreal.model import like_aurora
+from boreal.model.identifiers import find_instance, identifier_of
 from boreal.rpc.generated.catalog_pb2 import (
     CatalogEntry,
     ClusterSpec,
@@ -73,6 +75,9 @@ def running_versions(entry: Entry) -> dict[str, str]:
 def describe(entry: Entry, builds: Sequence[EngineBuild]) -> CatalogEntry:
     """Return an entry's spec and observed state for clients. `builds` are the fleet's builds."""
     durable, seen = entry.service.state.current, observed(entry)
+    # A lost writer keeps its route until it is replaced, but clients get no answer from it.
+    silent = seen.serving & entry.service.coordinator.output.lost
+    seen = replace(seen, serving=seen.serving - silent)
     members, versions = durable.instances, running_versions(entry)
     instances = [
         InstanceState(
@@ -95,6 +100,7 @@ def describe(entry: Entry, builds: Sequence[EngineBuild]) -> CatalogEntry:
         last_served_writer=durable.last_served or "",
         restarts_in_place=entry.service.coordinator.output.restarts_in_place,
         quorum_problem=entry.service.storage.quorum_problem() if _may_commit(entry.spec) else "",
+        writer_problem=_writer_problem(entry.spec, seen.writer) if seen.writer in silent else "",
         like_aurora=like_aurora.is_on(entry.service.settings),
         instances=instances,
         placement=entry.placement,
@@ -111,6 +117,17 @@ def describe(entry: Entry, builds: Sequence[EngineBuild]) -> CatalogEntry:
         blue_green=entry.deployment,
     )
     return CatalogEntry(spec=entry.spec, state=state)
+
+
+def _writer_problem(spec: ClusterSpec, writer: str) -> str:
+    """Describe a writer that is lost; empty if the cluster is not meant to run."""
+    if spec.deleting or spec.power != ClusterSpec.RUNNING:
+        return ""
+    instance = find_instance(spec, writer)
+    return (
+        f"the writer {identifier_of(instance) if instance else writer} does not answer, and no "
+        "reader has taken over. Resume or restart it, or add a reader"
+    )
 
 
 def _may_commit(spec: ClusterSpec) -> bool:

@@ -58,9 +58,7 @@ def check_new(spec: ClusterSpec, existing: Sequence[ClusterSpec]) -> None:
     check_name(spec.name)
     taken = [*existing, *(each.final_snapshot for each in existing if each.final_snapshot.name)]
     if any(each.name == spec.name for each in taken):
-        raise BadUsage(
-            f"there is a cluster {spec.name} already; `boreal drop {spec.name}` deletes it"
-        )
+        raise BadUsage(f"there is a cluster {spec.name} already; choose another name")
     check_room(spec, existing)
     if spec.origin.lsn and spec.origin.unix_us:
         raise BadUsage("an origin has a time or an LSN, not both")

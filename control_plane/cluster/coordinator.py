@@ -170,7 +170,7 @@ class Coordinator:
         is_news = self._state.current.instances.get(member.name) != member
         is_news = is_news or self._instances.is_news(member.name, report)
         self._register(member)
-        was_crashing = self._instances.crashing(member.name)
+        was_reader = self._instances.is_reader(member.name)
         call, started_over = self._instances.note(member.name, report)
         writer = self._state.current.writer
         if writer and writer.incarnation == report.incarnation:
@@ -179,8 +179,8 @@ class Coordinator:
             if report.crashing or stops:
                 self._restart.announce(writer)
         # A writer's restart has its event once it serves.
-        reader_crashed = was_crashing and started_over and not self._is_writer(member.name)
-        if member.name in self._recorded_lost or reader_crashed:
+        reader_restarted = was_reader and started_over and not self._is_writer(member.name)
+        if member.name in self._recorded_lost or reader_restarted:
             self._state.record(self._events.back(member.name, started_over=started_over))
             self._recorded_lost.discard(member.name)
         # A tick looks at every instance, so one for each heartbeat would cost their square.

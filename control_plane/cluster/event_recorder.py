@@ -59,7 +59,7 @@ class EventRecorder:
         return self._event(EventKind.INSTANCE_LOST, name, f"{name} is lost: {silence}")
 
     def back(self, name: InstanceName, *, started_over: bool) -> Event:
-        """Create the event for a lost or crashed instance that reports again."""
+        """Create the event for a lost instance that reports again, or a reader that restarted."""
         how = "it restarted" if started_over else "it was only unreachable"
         return self._event(EventKind.INSTANCE_RESTARTED, name, f"{name} is back: {how}")
 

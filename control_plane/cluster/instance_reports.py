@@ -67,6 +67,7 @@ class InstanceReports:
         self._former: dict[InstanceName, deque[str]] = {}
         self._retired: dict[InstanceName, int] = {}
         """The pids of agents that are about to be restarted."""
+        self._readers: set[InstanceName] = set()
 
     def check(self, name: InstanceName, report: InstanceReport) -> None:
         """Validate a report. Raises Refused if a later incarnation has already reported."""
@@ -97,6 +98,10 @@ class InstanceReports:
         before = self._reports.get(name)
         self._reports[name] = report
         started_over = before is not None and before.incarnation != report.incarnation
+        if report.state is InstanceState.READER:
+            self._readers.add(name)
+        elif report.state is not InstanceState.STOPPING or started_over:
+            self._readers.discard(name)
         if before is None or started_over:
             _log.info("new incarnation", instance=name, incarnation=report.incarnation)
         elif before.state is not report.state:
@@ -114,6 +119,7 @@ class InstanceReports:
         self._reports.pop(name, None)
         self._former.pop(name, None)
         self._retired.pop(name, None)
+        self._readers.discard(name)
 
     def retire(self, name: InstanceName) -> None:
         """Keep the instance from becoming the writer until a new agent process reports for it."""
@@ -125,10 +131,9 @@ class InstanceReports:
         report = self._reports.get(name)
         return report is not None and report.state is InstanceState.STOPPING
 
-    def crashing(self, name: InstanceName) -> bool:
-        """Whether the instance's last report announced a crash."""
-        report = self._reports.get(name)
-        return report is not None and report.crashing
+    def is_reader(self, name: InstanceName) -> bool:
+        """Whether the instance's last incarnation is a reader, or was one until it stopped."""
+        return name in self._readers
 
     def view(
         self,

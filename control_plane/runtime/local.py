@@ -81,9 +81,7 @@ class LocalRuntime(Runtime):
         if before and spec.port != before.port and (config := self._load(spec)):
             _with_port(config, spec)
         if before is None and data_dir.has_cluster(self._directory(spec.name)):
-            raise BadUsage(
-                f"there is a cluster {spec.name} already; `boreal drop {spec.name}` deletes it"
-            )
+            raise BadUsage(f"there is a cluster {spec.name} already; choose another name")
         first = cluster.load(self._fleet)
         names = [each.name for each in spec.instances if not each.external]
         if not all((first.fleet.tls_dir / name).exists() for name in names):

@@ -1825,6 +1825,7 @@ class ClusterState(_message.Message):
     LAST_SERVED_WRITER_FIELD_NUMBER: _builtins.int
     RESTARTS_IN_PLACE_FIELD_NUMBER: _builtins.int
     QUORUM_PROBLEM_FIELD_NUMBER: _builtins.int
+    WRITER_PROBLEM_FIELD_NUMBER: _builtins.int
     RESUMING_FIELD_NUMBER: _builtins.int
     PAUSES_WHEN_IDLE_FIELD_NUMBER: _builtins.int
     LIKE_AURORA_FIELD_NUMBER: _builtins.int
@@ -1855,6 +1856,8 @@ class ClusterState(_message.Message):
     """Why no commit can complete, while its storage nodes are fewer than a write quorum; else empty.
     `phase` does not show that, because the writer keeps its role.
     """
+    writer_problem: _builtins.str
+    """Set while the writer's heartbeats have timed out and no other instance has replaced it."""
     resuming: _builtins.bool
     """see Catalog.Resume; the endpoints hold new connections meanwhile"""
     pauses_when_idle: _builtins.bool
@@ -1912,6 +1915,7 @@ class ClusterState(_message.Message):
         last_served_writer: _builtins.str = ...,
         restarts_in_place: _builtins.bool = ...,
         quorum_problem: _builtins.str = ...,
+        writer_problem: _builtins.str = ...,
         resuming: _builtins.bool = ...,
         pauses_when_idle: _builtins.bool = ...,
         like_aurora: _builtins.bool = ...,
@@ -1922,7 +1926,7 @@ class ClusterState(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "blue_green", b"blue_green", "membership", b"membership", "pending_upgrade", b"pending_upgrade", "placement", b"placement", "restore", b"restore"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "blue_green", b"blue_green", "encrypted", b"encrypted", "engine_version", b"engine_version", "error", b"error", "held", b"held", "instances", b"instances", "last_served_writer", b"last_served_writer", "like_aurora", b"like_aurora", "membership", b"membership", "observed_generation", b"observed_generation", "origin_lsn", b"origin_lsn", "pauses_when_idle", b"pauses_when_idle", "pending_upgrade", b"pending_upgrade", "phase", b"phase", "placement", b"placement", "quorum_problem", b"quorum_problem", "restarts_in_place", b"restarts_in_place", "restore", b"restore", "resuming", b"resuming", "start_failures", b"start_failures", "volume_id", b"volume_id", "writer", b"writer"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "blue_green", b"blue_green", "encrypted", b"encrypted", "engine_version", b"engine_version", "error", b"error", "held", b"held", "instances", b"instances", "last_served_writer", b"last_served_writer", "like_aurora", b"like_aurora", "membership", b"membership", "observed_generation", b"observed_generation", "origin_lsn", b"origin_lsn", "pauses_when_idle", b"pauses_when_idle", "pending_upgrade", b"pending_upgrade", "phase", b"phase", "placement", b"placement", "quorum_problem", b"quorum_problem", "restarts_in_place", b"restarts_in_place", "restore", b"restore", "resuming", b"resuming", "start_failures", b"start_failures", "volume_id", b"volume_id", "writer", b"writer", "writer_problem", b"writer_problem"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2168,7 +2172,7 @@ class InstanceState(_message.Message):
     alive: _builtins.bool
     """its heartbeats arrive"""
     serving: _builtins.bool
-    """it takes clients, and no restart is pending"""
+    """it takes clients, is not lost, and no restart is pending"""
     agent_address: _builtins.str
     engine_version: _builtins.str
     """as it last reported"""

@@ -1,4 +1,4 @@
-"""Goal: a lost storage node and a lost write quorum show in a cluster's state and events.
+"""Goal: a lost storage node, write quorum or only writer shows in a cluster's state and events.
 
 Method: the control plane's real stores and services, with simulated nodes and a manual clock.
 """
@@ -10,7 +10,7 @@ from contextlib import closing
 
 import pytest
 
-from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Placement
 from control_plane.catalog.status import describe
 from control_plane.cluster import schema
 from control_plane.cluster.state import ControlState
@@ -81,6 +81,25 @@ async def test_a_cluster_that_a_connection_would_resume_has_the_problem(fleet, p
     await run(fleet, "sn-1", "sn-2", "sn-3")
     fleet.catalog.get("").spec.power = ClusterSpec.Power.Value(power)
     assert bool(problem(fleet)) == waits
+
+
+async def test_a_cluster_whose_only_writer_is_silent_is_not_available(fleet):
+    entry = fleet.catalog.get("")
+    entry.spec.instances.add(name="db-1", external=True)
+    entry.placement = Placement()
+
+    async def state(*, heard):
+        for _ in range(12):
+            await fleet.run()
+            if heard:
+                await fleet.instance(incarnation="2", state="WRITER", takes_clients=True)
+            entry.service.coordinator.tick()
+        found = describe(entry, ()).state
+        return found.phase == found.AVAILABLE, found.instances[0].serving, found.writer_problem[:31]
+
+    assert await state(heard=True) == (True, True, "")
+    assert await state(heard=False) == (False, False, "the writer db-1 does not answer")
+    assert await state(heard=True) == (True, True, "")
 
 
 def test_a_store_of_format_17_is_migrated_before_it_gets_such_events(tmp_path):

@@ -98,6 +98,17 @@ def test_a_readers_restart_has_an_event_and_does_not_delay_a_failover(
     assert cluster.state.current.last_served == READER
 
 
+@pytest.mark.parametrize("stop_is_heard", [True, False])
+def test_a_readers_reboot_has_one_event(cluster: SimulatedCluster, stop_is_heard: bool) -> None:
+    before, reader = len(kinds(cluster)), cluster.agents[READER]
+    if stop_is_heard:
+        reader.state = InstanceState.STOPPING
+        cluster.report(reader)
+    cluster.postgres_dies(reader)
+    cluster.recover()
+    assert kinds(cluster)[before:] == [EventKind.INSTANCE_RESTARTED]
+
+
 def test_a_resized_instance_is_not_rebooted() -> None:
     before = ClusterSpec(instances=[{"name": name} for name in NAMES])
     changed = [{"restarts": 1}, {"restarts": 1, "size": {"cpus": 2}}, {"tier": 3}]
