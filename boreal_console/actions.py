@@ -248,9 +248,9 @@ def restore(fleet: Fleet, source: str) -> Action:
     )
 
 
-def backtrack(fleet: Fleet, cluster: str, slots: Sequence[str] = ()) -> Action:
+def backtrack(fleet: Fleet, cluster: str, slots: Sequence[str] = (), to: str = "") -> Action:
     """Build the action that backtracks a cluster, which has these logical replication slots, to an
-    earlier time or LSN.
+    earlier time or LSN. `to` is the target that the dialog proposes.
     """
 
     def command(given: Mapping[str, str]) -> Command:
@@ -268,7 +268,7 @@ def backtrack(fleet: Fleet, cluster: str, slots: Sequence[str] = ()) -> Action:
             "disappear; a backtrack to a later time brings them back. Subscriptions are disabled.",
             slots,
         ),
-        fields=(Field(name="to", label="To", hint=_TIME_HINT),),
+        fields=(Field(name="to", label="To", value=to, hint=_TIME_HINT),),
         command=command,
         destructive=True,
     )

@@ -7,11 +7,13 @@ import json
 import shlex
 import signal
 from collections.abc import Callable, Mapping
+from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import Any, Final
 
 from botocore import xform_name
 
+from boreal.client.aws import AwsClient
 from boreal.errors import Failed
 from boreal.names import FIRST
 from boreal_console.fleet import Fleet, Setup
@@ -76,6 +78,8 @@ class AwsCommand:
     operation: str
     parameters: Mapping[str, Any]
     note: str = ""
+    precondition: Callable[[AwsClient], None] | None = None
+    """A blocking check that raises BadUsage if the call would do harm by now."""
 
     @property
     def text(self) -> str:
@@ -87,9 +91,13 @@ class AwsCommand:
 
     async def run(self, fleet: Fleet) -> str:
         """Make the AWS API call, and return an empty message."""
-        await fleet.with_aws(
-            lambda client: client.call(self.service, self.operation, **self.parameters), _AWS_CALL_S
-        )
+        async with fleet.checked_call if self.precondition else nullcontext():
+            if self.precondition:
+                await fleet.with_aws(self.precondition)
+            await fleet.with_aws(
+                lambda client: client.call(self.service, self.operation, **self.parameters),
+                _AWS_CALL_S,
+            )
         return ""
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
@@ -59,6 +59,8 @@ class Fleet:
         """The catalog's last listing. It keeps the AWS API's pages working while the control plane
         is down.
         """
+        self.checked_call = asyncio.Lock()
+        """Held from the check of a call's precondition to the end of that call."""
         self._events: dict[str, Sequence[Event]] = {}
         self._aws: AwsClient | None = None
 
@@ -82,6 +84,12 @@ class Fleet:
         if entry is None:
             raise _no_cluster(name)
         return entry
+
+    async def present_entry(self, name: str) -> CatalogEntry | None:
+        """A cluster as it is now; None if there is none, or the control plane does not answer."""
+        with suppress(BorealError):  # the frame reports the outage
+            return _cluster(await self.listing(), name)
+        return None
 
     async def identifier(self, name: str) -> str:
         """A cluster's DBClusterIdentifier."""
@@ -128,11 +136,15 @@ class Fleet:
 
         A clone that `boreal` made has no value of its own.
         """
+        return next(filter(None, map(chosen, self.ancestry(name))), "")
+
+    def ancestry(self, name: str) -> Iterator[ClusterSpec]:
+        """Yield a cluster's spec, its source's, and so on, as of the last listing."""
         specs = {each.spec.uid: each.spec for each in self.known.entries}
         spec = next((each for each in specs.values() if each.name == name), None)
-        while spec and not chosen(spec):
+        while spec:
+            yield spec
             spec = specs.get(spec.origin.source_uid)
-        return chosen(spec) if spec else ""
 
     def config(self, name: str) -> ClusterConfig | None:
         """The configuration of a local cluster; None with --control. Raises BadUsage."""
@@ -142,6 +154,10 @@ class Fleet:
         if name != FIRST and not (directory / "cluster.json").exists():
             raise _no_cluster(name)
         return cluster.load(directory)
+
+    def place_of(self, name: str) -> Place:
+        """A local cluster's configuration, or with --control the fleet's address."""
+        return self.config(name) or self.setup.place
 
     def processes(self, name: str, instances: Iterable[str]) -> dict[str, ProcessState]:
         """The process states of a local cluster's `instances` and of all storage nodes; empty with

@@ -32,6 +32,7 @@ from boreal_console.pages import (
 )
 from boreal_console.selection import Selection
 from boreal_console.tab import Tab
+from boreal_console.theme import TITLES, Theme
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +60,6 @@ PAGES: Final = (
     Page("/sql", "SQL editor", "terminal", editor.build),
     Page("/snapshots", "Snapshots", "history", snapshots.build),
 )
-_THEMES: Final = {"": "Auto", "light": "Light", "dark": "Dark"}
 _EVERY_S: Final = 2.0
 _PING_S: Final = 8.0
 """The timeout of the AWS API's health check. It is not extended on a busy machine, because the
@@ -71,11 +71,11 @@ _TOP: Final = (
 )
 
 
-def build(fleet: Fleet, page: Page, selection: Selection) -> None:
+def build(fleet: Fleet, page: Page, selection: Selection, theme: Theme) -> None:
     """Build a page inside the navigation and header that all pages share."""
     ui.page_title(" · ".join([page.title, *[selection.cluster] * page.of_cluster, "Boreal"]))
     tab = Tab(fleet, page.path, selection)
-    _Frame(tab, page)
+    _Frame(tab, page, theme)
 
 
 def _ping(client: AwsClient) -> None:
@@ -84,8 +84,8 @@ def _ping(client: AwsClient) -> None:
 
 
 class _Frame:
-    def __init__(self, tab: Tab, page: Page) -> None:
-        self._tab, self._page = tab, page
+    def __init__(self, tab: Tab, page: Page, theme: Theme) -> None:
+        self._tab, self._page, self._theme = tab, page, theme
         self._down: dict[str, Node | None] = {}
         """The outage notice of each service that was checked, by its title; None if it is up."""
         with ui.element("div").classes("shell"):
@@ -122,13 +122,17 @@ class _Frame:
             node(f".service.{BAD if down else GOOD}", title, node("span", "down" if down else "up"))
             for title, down in sorted(self._down.items(), reverse=True)
         )
-        theme = choice("Theme", _THEMES, tab.selection.theme, lambda x: tab.select(theme=x))
+        theme = choice("Theme", TITLES, self._theme.name, self._choose_theme)
         known = tab.fleet.known  # two regions' consoles look alike otherwise
         region = node(".detail.region", known.region if known.linked_regions else "")
         self._title.show([self._heading()])
         self._top.show([*_TOP, region, *(self._link(p) for p in PAGES if not p.of_cluster)])
         links = (self._link(each) for each in PAGES if each.of_cluster)
         self._bottom.show([*links, node(".foot", node(".services", *services), theme)])
+
+    def _choose_theme(self, name: str) -> None:
+        self._theme.choose(name)
+        self._show()
 
     def _link(self, page: Page) -> Node:
         current = "page" if page is self._page else "false"

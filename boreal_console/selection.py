@@ -15,7 +15,6 @@ RANGES_S: Final = {"5m": 300, "15m": 900, "1h": 3600, "6h": 21_600, "24h": 86_40
 _CHOICES: Final[Mapping[str, tuple[str, ...]]] = {
     "range": tuple(RANGES_S),
     "by": tuple(DIMENSIONS),
-    "theme": ("", "light", "dark"),
 }
 _MOST_CHARACTERS: Final = 1024
 
@@ -27,8 +26,6 @@ class Selection:
     cluster: str = FIRST
     """The selected cluster's name in the catalog."""
     range: str = "5m"
-    theme: str = ""
-    """The colour theme, `light` or `dark`; empty for the system's."""
     instance: str = ""
     """The DBInstanceIdentifier of the selected instance; empty for the writer."""
     by: str = "sql"
@@ -52,7 +49,7 @@ class Selection:
             if len(value) > _MOST_CHARACTERS:
                 raise BadUsage(f"{name} has more than {_MOST_CHARACTERS} characters")
             if name in _CHOICES and value not in _CHOICES[name]:
-                choices = ", ".join(filter(None, _CHOICES[name]))
+                choices = ", ".join(_CHOICES[name])
                 raise BadUsage(f"{name} cannot be {value[:80]!r}; use {choices}")
         check_name(query.get("cluster", FIRST))
         return cls(**query)
@@ -63,8 +60,8 @@ class Selection:
         return RANGES_S[self.range]
 
     def of_cluster(self, name: str) -> Selection:
-        """Return a selection of the cluster `name` that keeps only the time range and the theme."""
-        return Selection(cluster=name, range=self.range, theme=self.theme)
+        """Return a selection of the cluster `name` that keeps only the time range."""
+        return Selection(cluster=name, range=self.range)
 
     def url(self, path: str) -> str:
         """Return the URL of the page at `path` with this selection, leaving out defaults."""

@@ -25,6 +25,7 @@ from boreal_console import frame
 from boreal_console.access import Guard, Logins, is_loopback
 from boreal_console.fleet import Fleet, Setup
 from boreal_console.selection import Selection
+from boreal_console.theme import Theme
 
 _SHUTDOWN_S: Final = 2
 _RECONNECT_S: Final = 30.0
@@ -93,7 +94,7 @@ def _application(fleet: Fleet) -> FastAPI:
                 selection = Selection.parse(request.query_params)
             except BadUsage as error:
                 return PlainTextResponse(f"{error.message}\n", 400)
-            frame.build(fleet, page, selection)
+            frame.build(fleet, page, selection, Theme(request.cookies))
             return None
 
     for page in frame.PAGES:

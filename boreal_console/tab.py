@@ -20,7 +20,6 @@ from boreal_console.selection import RANGES_S, Selection
 from boreal_console.view import View
 
 Content = Callable[[], Awaitable[Sequence[Node | None]]]
-_DARK: Final = {"dark": True, "light": False}
 _MOST_OUTCOMES: Final = 3
 _SUCCESS_SHOWN_S: Final = 8.0
 
@@ -42,7 +41,6 @@ class Tab:
         self._root = ui.element("div")
         self._outcomes: dict[object, Node] = {}
         self._activity = self.view(ui.element("div").classes("activity").props("role=status"))
-        self._dark = ui.dark_mode(_DARK.get(selection.theme))
 
     def view(self, parent: ui.element) -> View:
         """Create a view of `parent`'s children, whose button clicks this tab handles."""
@@ -69,7 +67,6 @@ class Tab:
         self.selection = replace(self.selection, **changes)
         with self._root:
             ui.navigate.history.replace(self.selection.url(self.path))
-        self._dark.value = _DARK.get(self.selection.theme)
         self.on_select()
         await self.refresh()
 
@@ -79,7 +76,7 @@ class Tab:
             await asyncio.gather(*(each.refresh() for each in self._regions))
 
     def link(self, path: str, cluster: str = "") -> str:
-        """The URL of another page, with this tab's time range and theme."""
+        """The URL of another page, with this tab's time range."""
         return self.selection.of_cluster(cluster or self.selection.cluster).url(path)
 
     def range_choice(self) -> Node:

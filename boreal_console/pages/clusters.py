@@ -65,6 +65,8 @@ def phase(entry: CatalogEntry) -> Node:
     if state.quorum_problem:
         detail = node(".detail", sentence(state.quorum_problem))
         return node("div", badge("no write quorum", BAD), detail)
+    if state.writer_problem:
+        return node("div", badge("no writer", BAD), node(".detail", sentence(state.writer_problem)))
     if entry.spec.snapshot and state.phase == ClusterState.AVAILABLE:
         return badge("snapshot", IDLE)
     return badge(ClusterState.Phase.Name(state.phase).lower(), _TONES.get(state.phase, WARNING))

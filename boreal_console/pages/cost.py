@@ -103,7 +103,8 @@ def _switch(cluster: str, kind: str) -> Node:
     action = Action(
         label="Switch",
         title=f"Switch {cluster} to {TITLES[kind]}",
-        effect="Changes which prices apply. The cluster works as before.",
+        effect="Changes which prices apply. The cluster works as before. It can switch to "
+        f"{TITLES[IO_OPTIMIZED]} only once in 30 days, and to {TITLES[STANDARD]} at any time.",
         command=lambda _: AwsCommand("rds", "modify_db_cluster", parameters),
     )
     return offer(action, "small")

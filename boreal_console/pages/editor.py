@@ -1,35 +1,68 @@
-"""The SQL editor."""
+"""The SQL editor.
+
+The browser owns what is entered. A request to run carries all of it, because the console's copy,
+the draft, lags behind and may have missed a change.
+"""
 
 from __future__ import annotations
 
-import asyncio
+import json
 from contextlib import suppress
+from typing import Any, Final
 
 from nicegui import app, ui
+from nicegui.events import GenericEventArguments
 
 from boreal.errors import BadUsage, BorealError
-from boreal.model.plurals import counted
-from boreal_console.dialogs import command_box, text_input
-from boreal_console.formatting import number, sentence
-from boreal_console.nodes import BAD, GOOD, WARNING, Node, badge, button, card, empty, node, notice
+from boreal.operations.running import check_running
+from boreal_console.dialogs import text_input
+from boreal_console.formatting import sentence
+from boreal_console.nodes import BAD, WARNING, Node, badge, button, node, notice
+from boreal_console.pages import editor_results
 from boreal_console.sql import execution, routes, warehouse
 from boreal_console.sql.execution import (
-    MOST_CHARACTERS,
     MOST_ROWS,
     TEXT_CHARACTERS,
     TIME_LIMIT_S,
     Outcome,
-    Result,
+    Run,
     Session,
 )
 from boreal_console.tab import Tab
 
-_ROWS_PER_PAGE = 50
-_TARGETS_S = 15.0
-_CLUSTER_S = 1.0
-_CELL = """
-<q-td :props="props" :class="{null: props.value === null}">{{ props.value ?? 'NULL' }}</q-td>
+_TARGETS_S: Final = 15.0
+_CLUSTER_S: Final = 1.0
+_RUN_S: Final = 0.5
+_FIELD_CHARACTERS: Final = 4096
+
+_FIELDS: Final = "[...document.querySelectorAll('.editor [data-field]')]"
+_ENTERED: Final = f"""Object.fromEntries({_FIELDS}.map(({{dataset, value}}) =>
+    [dataset.field, value.length > {2 * TEXT_CHARACTERS} ? null : value]))"""
+"""JavaScript for the fields' values, by name. A value that is too long for a message is null. The
+limit is doubled because JavaScript counts some characters twice.
 """
+_ON_RUN: Final = f"""(event) => {{
+    const isOnButton = event.target.matches('[data-runs]');
+    const isShortcut = event.key === 'Enter' && (event.ctrlKey || event.metaKey);
+    if (event.type === 'click' ? !isOnButton : !isShortcut) {{
+        if (isOnButton && event.repeat && event.key === 'Enter') event.preventDefault();
+        return;
+    }}
+    event.preventDefault();
+    if (event.repeat || event.detail > 1) return;
+    emit({_ENTERED}, document.querySelector('[data-runs]').dataset.runs);
+}}"""
+"""The JavaScript handler of clicks and keys. It ignores the second half of a double click, and the
+repetitions of a held key. It also sends how many runs the page has shown as ended.
+"""
+_FILL: Final = f"""(draft) => {{
+    const fields = {_FIELDS}.filter((each) => each.dataset.field in draft);
+    if (fields.some((each) => each.value)) return;
+    for (const each of fields) each.value = draft[each.dataset.field];
+    for (const each of fields) each.dispatchEvent(new Event('input', {{bubbles: true}}));
+    return true;
+}}"""
+"""A JavaScript function that fills in a draft and returns true, unless something has been typed."""
 
 
 def build(tab: Tab) -> None:
@@ -38,74 +71,103 @@ def build(tab: Tab) -> None:
 
 
 class _Editor:
+    """The editor of one cluster in one browser tab.
+
+    Invariant: a request to run is carried out only if the page showed the last run's end, so that
+    requests which were made while the console did not react count as one.
+    """
+
     def __init__(self, tab: Tab) -> None:
         self._tab = tab
-        self._cancelled: asyncio.Event | None = None
-        """The event that cancels the running statement; None while none runs."""
-        database = tab.fleet.database(tab.selection.cluster)
+        self._kept: dict[str, Any] = {}
+        """The `draft` and the last `run`, which outlast the page. They are only in the console's
+        memory, because SQL can hold secrets. The draft lacks the password.
+        """
+        self._own_run: Run | None = None
+        """The last run that this page began. Leaving the page cancels it."""
+        self._runs = 0
+        """The number of runs that this page has begun."""
+        self._shown: object = ()
         tab.live(self._cluster_problem, _CLUSTER_S, ui.element("div").classes("contents"))
-        with ui.element("section").classes("panel editor").props("aria-label=Editor"):
-            with ui.element("div").classes("fields"):
-                self._target = ui.select(
-                    self._targets([]), label="Run on", value=tab.selection.warehouse
-                ).props("outlined dense options-dense stack-label")
-                self._target.on_value_change(lambda event: self._choose(event.value))
-                self._options = {
-                    "database": text_input("Database", hint=database or "the default one"),
-                    "user": text_input("User", hint="the master user"),
-                    "password": text_input("Password", hint="the stored one", password=True),
-                }
-                if not tab.fleet.is_local:
-                    self._options["address"] = text_input("Endpoint", hint="HOST:PORT")
-            self._text = ui.textarea("SQL", placeholder="select now()")
-            self._text.props("outlined stack-label autofocus spellcheck=false rows=8")
-            for modifier in ("ctrl", "meta"):
-                self._text.on(f"keydown.{modifier}.enter.prevent", self._run, args=[])
+        with ui.element("section").classes("panel editor").props("aria-label=Editor") as form:
+            self._build_fields()
             self._buttons = tab.view(ui.element("div").classes("toolbar"))
+        form.on("input", self._store_draft, js_handler=f"() => emit({_ENTERED})")
+        for kind in ("click", "keydown"):
+            form.on(kind, self._run, js_handler=_ON_RUN)
         self._output = ui.element("div").classes("stack")
         self._show_buttons()
         self._show_options()
         ui.timer(_TARGETS_S, self._find_targets)
-        explanation = (
-            "Statements run on the writer at once, and resume a paused cluster. On a secondary "
-            "they run on a reader."
-        )
-        self._show_no_results("Nothing has run yet", explanation)
-        ui.context.client.on_disconnect(self._cancel)
-        ui.timer(0, self._keep_draft, once=True)  # it waits until the browser names its tab
+        ui.context.client.on_connect(self._attach)  # the browser has named its tab by then
+        ui.context.client.on_connect(self._restore_draft)
+        ui.context.client.on_disconnect(lambda: self._own_run and self._own_run.cancelled.set())
+        ui.timer(_RUN_S, self._show_run)  # it may have been begun by an earlier page
 
-    def _keep_draft(self) -> None:
-        """Fill in what this browser tab last entered for the cluster, and store each change.
+    def _build_fields(self) -> None:
+        tab = self._tab
+        database = tab.fleet.database(tab.selection.cluster)
+        with ui.element("div").classes("fields"):
+            self._target = ui.select(
+                self._targets([]), label="Run on", value=tab.selection.warehouse
+            ).props("outlined dense options-dense stack-label")
+            self._target.on_value_change(lambda event: self._choose(event.value))
+            self._options = {
+                "database": text_input("Database", hint=database or "the default one"),
+                "user": text_input("User", hint="the master user"),
+                "password": text_input("Password", hint="the stored one", password=True),
+            }
+            if not tab.fleet.is_local:
+                self._options["address"] = text_input("Endpoint", hint="HOST:PORT")
+            for name, option in self._options.items():
+                option.props(f"data-field={name} maxlength={_FIELD_CHARACTERS}")
+        # NiceGUI's own text area would send every change, however long the text is.
+        text = ui.element("textarea").props("data-field=text aria-label=SQL rows=8 autofocus")
+        text.props('placeholder="select now()" spellcheck=false autocomplete=off')
 
-        The text comes back together with where it was to run. The draft is only in the console's
-        memory, because SQL can hold secrets. It lacks the password.
-        """
-        draft = app.storage.tab.setdefault(f"editor {self._tab.selection.cluster}", {})
-        inputs = {"text": self._text, "target": self._target, **self._options}
-        del inputs["password"]
+    @property
+    def _last_run(self) -> Run | None:
+        return self._kept.get("run")
+
+    @property
+    def _is_running(self) -> bool:
+        return self._last_run is not None and self._last_run.outcome is None
+
+    def _attach(self) -> None:
+        """Take up what this browser tab has kept for the cluster, and show its last run."""
+        name = f"editor {self._tab.selection.cluster}"
+        app.storage.tab.setdefault(name, {})
+        self._kept = app.storage.tab[name]
+        self._show_run()
+
+    async def _restore_draft(self) -> None:
+        """Fill in the draft, together with where it was to run."""
+        draft = dict(self._kept.get("draft", {}))
         # A link that names a target must not get the text of another.
-        if not self._text.value and self._target.value in {"", draft.get("target")}:
-            self._target.set_options(self._targets([draft.get("target", "")]))
-            for name, value in draft.items():
-                inputs[name].value = inputs[name].value or value
+        target = draft.pop("target", "")
+        if not draft or self._target.value not in {"", target}:
+            return
+        with suppress(TimeoutError):  # the page has been left
+            if await ui.run_javascript(f"({_FILL})({json.dumps(draft)})", timeout=_TARGETS_S):
+                self._target.set_options(self._targets([target]), value=target)
 
-        def store() -> None:
-            draft.update({name: each.value or "" for name, each in inputs.items()})
-
-        for each in inputs.values():
-            each.on_value_change(store)
-        if self._text.value:
-            store()
+    def _store_draft(self, event: GenericEventArguments) -> None:
+        draft = {name: value or "" for name, value in event.args.items() if name != "password"}
+        self._kept["draft"] = draft | {"target": self._target.value}
 
     async def _cluster_problem(self) -> list[Node]:
-        """Return a notice if the cluster is gone, or if its commits wait for storage nodes."""
+        """Return a notice if the cluster cannot run statements, or if its commits wait."""
         if self._tab.selection.warehouse or self._tab.has_outage:
             return []
-        entry = await self._tab.fleet.entry(self._tab.selection.cluster)
-        if not (problem := entry.state.quorum_problem):
-            return []
+        fleet = self._tab.fleet
+        entry = await fleet.entry(self._tab.selection.cluster)
+        check_running(fleet.place_of(entry.spec.name), entry)
         link = node("a", "Topology", href=self._tab.link("/topology"))
-        return [notice(f"{sentence(problem)}. Cancelling does not undo such a commit.", BAD, link)]
+        if problem := entry.state.quorum_problem:
+            undone = "Cancelling does not undo such a commit."
+            return [notice(f"{sentence(problem)}. {undone}", BAD, link)]
+        problem = entry.state.writer_problem
+        return [notice(f"{sentence(problem)}.", BAD, link)] if problem else []
 
     def _targets(self, databases: list[str]) -> dict[str, str]:
         """Return the labels of the editor's targets: the cluster, and the warehouse's databases."""
@@ -122,118 +184,70 @@ class _Editor:
 
     async def _choose(self, choice: str) -> None:
         self._show_options()
+        if draft := self._kept.get("draft"):
+            draft["target"] = choice
         await self._tab.select(warehouse=choice)
 
     def _show_options(self) -> None:
-        for each in self._options.values():
-            each.set_visibility(not self._target.value)
+        for option in self._options.values():
+            option.set_visibility(not self._target.value)
+
+    def _show_run(self) -> None:
+        """Show the last run, if it has changed. An unknown outcome can still become known."""
+        run = self._last_run
+        outcome = run.outcome if run else None
+        if (state := (run, outcome, outcome and outcome.error)) == self._shown:
+            return
+        self._shown = state
+        self._show_buttons()
+        if not self._output.is_deleted:
+            with self._output.clear():
+                editor_results.build(run)
 
     def _show_buttons(self) -> None:
-        running = self._cancelled is not None
+        running = self._is_running
         limits = f"Ctrl+Enter runs. Up to {MOST_ROWS:,} rows and {TIME_LIMIT_S:g} seconds."
+        disabled, runs = str(running).lower(), "" if running else str(self._runs)
         self._buttons.show(
             [
-                button("Run", self._run, "button.primary", aria_disabled=str(running).lower()),
+                node("button.button.primary", "Run", aria_disabled=disabled, data_runs=runs),
                 button("Cancel", self._cancel, "button", aria_disabled=str(not running).lower()),
                 node("span", badge("running", WARNING) if running else limits, role="status"),
             ]
         )
 
     def _cancel(self) -> None:
-        if self._cancelled:
-            self._cancelled.set()
+        if self._last_run:
+            self._last_run.cancelled.set()
 
-    async def _run(self) -> None:
-        text = (self._text.value or "").strip()
-        if self._cancelled or not text:
+    async def _run(self, event: GenericEventArguments) -> None:
+        entered, runs_shown = event.args
+        text = entered.pop("text")
+        is_blank = text is not None and not text.strip()
+        if is_blank or self._is_running or runs_shown != str(self._runs):
             return
-        self._cancelled = asyncio.Event()
-        self._show_buttons()
-        # The last run's "done" must not stand beside a commit that waits.
-        self._show_no_results("Running", "The results appear when the text has ended.")
+        self._runs += 1
+        self._own_run = self._kept["run"] = run = Run()
+        self._show_run()
+        outcome = Outcome()
+        outcome.error, outcome.unknown = "the console has failed; see its terminal", True
         try:
-            outcome, command = await self._execute(text, self._cancelled)
-        finally:
-            self._cancelled = None
-            self._show_buttons()
-        if not self._output.is_deleted:
-            self._show(outcome, command)
-
-    async def _execute(self, text: str, cancelled: asyncio.Event) -> tuple[Outcome, str]:
-        given = routes.Options(**{name: each.value or "" for name, each in self._options.items()})
-        try:
-            if len(text) > TEXT_CHARACTERS:
+            if text is None or len(text) > TEXT_CHARACTERS:
                 raise BadUsage(f"the text has more than {TEXT_CHARACTERS:,} characters")
-            tab = self._tab
-            session: Session
-            if choice := self._target.value:
-                session = warehouse.WarehouseSession(tab.fleet.aws_client(), choice)
-                command = session.command(text)
-            else:
-                session, command = await routes.route(tab.fleet, tab.selection.cluster, given, text)
+            session, run.command = await self._session(text.strip(), routes.Options(**entered))
+            outcome = await execution.run(session, text.strip(), run.cancelled)
         except BorealError as error:
-            refused = Outcome()
-            refused.error = error.message
-            return refused, ""
-        return await execution.run(session, text, cancelled), command
+            outcome.error, outcome.unknown = error.message, False
+        finally:
+            run.outcome = outcome
+        self._show_run()
 
-    def _show_no_results(self, title: str, explanation: str) -> None:
-        self._output.clear()
-        with self._output:
-            placeholder = card("Results", empty("table_rows", title, explanation))
-            self._tab.view(ui.element("div")).show([placeholder])
-
-    def _show(self, outcome: Outcome, command: str) -> None:
-        problem = "outcome unknown" if outcome.unknown else "failed"
-        state = badge(problem, BAD) if outcome.error else badge("done", GOOD)
-        took = node("span.detail", f"{number(outcome.seconds * 1000)} ms, with the login")
-        left_out = outcome.statements - len(outcome.results)
-        messages = [
-            *outcome.messages,
-            *[f"{left_out} earlier results are not shown."] * (left_out > 0),
-        ]
-        self._output.clear()
-        with self._output, ui.element("section").classes("panel").props("aria-label=Results"):
-            self._tab.view(ui.element("div")).show(
-                [
-                    node("header", node("h2", "Results"), node(".actions", took, state)),
-                    notice(sentence(outcome.error)) if outcome.error else None,
-                    *(notice(each, WARNING) for each in messages),
-                ]
-            )
-            for each in outcome.results:
-                self._show_result(each)
-            if command:
-                self._tab.view(ui.element("div").classes("inset")).show([command_box(command)])
-
-    def _show_result(self, result: Result) -> None:
-        """Show one statement's result as a table, followed by its row count or status.
-
-        Quasar's table pages in the browser. It renders cells and labels as text.
-        """
-        if result.columns:
-            columns = [
-                {"name": f"c{n}", "field": f"c{n}", "label": name, "align": "left"}
-                for n, name in enumerate(result.columns)
-            ]
-            rows = [
-                {"row": index, **{f"c{n}": cell for n, cell in enumerate(row)}}
-                for index, row in enumerate(result.rows)
-            ]
-            pages = _ROWS_PER_PAGE if len(rows) > _ROWS_PER_PAGE else None
-            grid = ui.table(columns=columns, rows=rows, row_key="row", pagination=pages)
-            grid.props("flat dense hide-no-data").classes("result")
-            grid.add_slot("body-cell", _CELL)
-        undone = (badge("rolled back", WARNING), " ") if result.rolled_back else ()
-        self._tab.view(ui.element("div")).show([node("p.quiet", *undone, _summary(result))])
-
-
-def _summary(result: Result) -> str:
-    if not result.columns:
-        return result.status
-    if (kept := len(result.rows)) == result.count:
-        return counted(kept, "row")
-    limit = f"{MOST_CHARACTERS:,} characters of all results"
-    if kept == MOST_ROWS:
-        limit = f"{MOST_ROWS:,} rows of a result"
-    return f"The first {kept:,} of {result.count:,} rows. The editor shows up to {limit}."
+    async def _session(self, text: str, given: routes.Options) -> tuple[Session, str]:
+        """Return the session for the chosen target, and the equivalent shell command."""
+        fleet, name = self._tab.fleet, self._tab.selection.cluster
+        if choice := self._target.value:
+            session = warehouse.WarehouseSession(fleet.aws_client(), choice)
+            return session, session.command(text)
+        if entry := await fleet.present_entry(name):
+            check_running(fleet.place_of(name), entry)
+        return await routes.route(fleet, name, given, text)

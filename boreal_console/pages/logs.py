@@ -11,9 +11,10 @@ from typing import Any, Final
 from nicegui import ui
 
 from boreal.client.aws import AwsClient, AwsRefusal
+from boreal.client.event_severity import Severity, severity_of
 from boreal.errors import BadUsage
 from boreal.rpc.generated.control_pb2 import Event
-from boreal_console.commands import Action, AwsCommand
+from boreal_console.commands import Action, AwsCommand, boreal
 from boreal_console.dialogs import text_input
 from boreal_console.fleet import described
 from boreal_console.formatting import local_time, number
@@ -29,21 +30,17 @@ from boreal_console.nodes import (
     empty,
     node,
     offer,
+    prose,
     table,
 )
 from boreal_console.selection import Selection
 from boreal_console.tab import Tab
 
 _TONES: Final = {
-    "STARTED": WARNING,
-    "COMPLETED": GOOD,
-    "FAILED": BAD,
-    "LOST": BAD,
-    "REPAIRED": GOOD,
-    "DAMAGED": BAD,
-    "EVICTED": WARNING,
-    "REPLACEMENT_STARTED": WARNING,
-    "REPLACEMENT_COMPLETED": GOOD,
+    Severity.ROUTINE: IDLE,
+    Severity.SUCCESS: GOOD,
+    Severity.WARNING: WARNING,
+    Severity.FAILURE: BAD,
 }
 _EXPORTS: Final = {"aurora-postgresql": ("postgresql",), "aurora-mysql": ("error", "slowquery")}
 _MOST_EVENTS: Final = 100
@@ -71,21 +68,19 @@ class _Log:
 def build(tab: Tab) -> None:
     """Build the page with the selected cluster's events and logs."""
 
+    list_all = boreal(tab.fleet.setup, "events", cluster=tab.selection.cluster)
+
     async def events() -> list[Node]:
-        since_ms = (time.time() - tab.selection.range_s) * 1000
         found = await tab.fleet.control.of(tab.selection.cluster).events()
-        recent = [each for each in found if each.unix_ms >= since_ms]
-        cut = node("p.quiet", f"The newest {_MOST_EVENTS} of {len(recent)}.")
-        shown = node(".limited", events_table(recent[-_MOST_EVENTS:]), tabindex="0")
-        more = cut if len(recent) > _MOST_EVENTS else None
-        return [card("Events", shown, more, aside=[tab.range_choice()])]
+        return [events_card(found, list_all.text)]
 
     async def lines() -> list[Node]:
         selection, cluster = tab.selection, await tab.fleet.identifier(tab.selection.cluster)
         log = await tab.fleet.with_aws(lambda client: _fetch(client, cluster, selection))
         options = {"": "Writer's log file", **{each: f"Export: {each}" for each in log.kinds}}
         kinds = choice("Log", options, selection.log, lambda x: tab.select(log=x))
-        header.show([node("h2", "Logs"), kinds])
+        ranges = tab.range_choice() if selection.log else None
+        header.show([node("h2", "Logs"), node(".actions", ranges, kinds)])
         return _lines(log, selection)
 
     tab.live(events, 2.0)
@@ -99,6 +94,13 @@ def build(tab: Tab) -> None:
         tab.live(lines, 3.0, ui.element("div"))
 
 
+def events_card(events: Sequence[Event], command: str) -> Node:
+    """The card of the newest events, however old they are. `command` lists all."""
+    cut = prose("p.quiet", f"The newest {_MOST_EVENTS} of {len(events)}. `{command}` lists all.")
+    shown = node(".limited", events_table(events[-_MOST_EVENTS:]), tabindex="0")
+    return card("Events", shown, cut if len(events) > _MOST_EVENTS else None)
+
+
 def events_table(events: Sequence[Event]) -> Node:
     """Return a table of the events, the newest first."""
     rows = []
@@ -107,13 +109,13 @@ def events_table(events: Sequence[Event]) -> Node:
         rows.append(
             (
                 node("time", local_time(event.unix_ms / 1000)),
-                badge(kind.replace("_", " ").lower(), _TONES.get(kind.partition("_")[2], IDLE)),
+                badge(kind.replace("_", " ").lower(), _TONES[severity_of(event)]),
                 event.identifier or event.instance,
                 event.text or event.message,
                 f"{number(event.took_ms / 1000)} s" if event.took_ms else "",
             )
         )
-    none = node("p.quiet", "Nothing happened in this range.")
+    none = node("p.quiet", "Nothing has happened yet.")
     return table(("Time", "Event", "Instance", "Message", "Took>"), rows) if rows else none
 
 

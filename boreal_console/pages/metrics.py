@@ -54,7 +54,7 @@ def build(tab: Tab) -> None:
     async def alarm_list() -> list[Node]:
         cluster = await tab.fleet.identifier(tab.selection.cluster)
         found = await tab.fleet.with_aws(lambda client: alarms.fetch(client, cluster))
-        return [alarms.listing(cluster, found, [each.name for each in _METRICS])]
+        return alarms.listing(cluster, found, [each.name for each in _METRICS])
 
     async def charts() -> list[Node]:
         spec = (await tab.fleet.entry(tab.selection.cluster)).spec

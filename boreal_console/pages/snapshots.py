@@ -5,13 +5,17 @@ backtrack.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
 from itertools import pairwise
+from typing import Final
 
-from boreal.client.history import History, history_of
+from boreal.client.history import history_of
 from boreal.model.plurals import counted
 from boreal.model.sizes import size
 from boreal.operations.logical_slots import last_reported
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
+from boreal.rpc.generated.control_pb2 import ClusterStatus
 from boreal.types import format_lsn
 from boreal_console import actions
 from boreal_console.clone_tree import descendants
@@ -33,6 +37,8 @@ from boreal_console.nodes import (
 from boreal_console.pages.clusters import phase
 from boreal_console.tab import Tab
 
+_EPOCH: Final = datetime.fromtimestamp(0, UTC)
+
 
 def build(tab: Tab) -> None:
     """Build the page with the selected cluster's history, backup, snapshots and clones."""
@@ -43,7 +49,7 @@ def build(tab: Tab) -> None:
         entry = await fleet.entry(name)
         status = await fleet.control.of(name).cluster_status()
         return [
-            _history(tab, history_of(status), last_reported(status)),
+            _history(tab, status),
             _backup(entry),
             _snapshots(tab, [each for each in below if each.spec.snapshot]),
             _clones(tab, [each for each in below if not each.spec.snapshot]),
@@ -52,7 +58,8 @@ def build(tab: Tab) -> None:
     tab.live(content, 2.0)
 
 
-def _history(tab: Tab, history: History, slots: list[str]) -> Node:
+def _history(tab: Tab, status: ClusterStatus) -> Node:
+    history, slots = history_of(status), last_reported(status)
     at = history.oldest_at
     figures = node(
         ".figures.plain",
@@ -65,7 +72,25 @@ def _history(tab: Tab, history: History, slots: list[str]) -> Node:
         figure("WAL kept", size(history.log_bytes), "on each storage node"),
     )
     backtrack = offer(actions.backtrack(tab.fleet, tab.selection.cluster, slots))
-    return card("History", figures, aside=[backtrack])
+    undo = _backtracks(tab, status, history.oldest_unix_ms, slots)
+    return card("History", figures, undo, aside=[backtrack])
+
+
+def _backtracks(
+    tab: Tab, status: ClusterStatus, oldest_unix_ms: int, slots: Sequence[str]
+) -> Node | None:
+    """The table of the backtracks that can still be undone, the newest first; None without any."""
+    rows: list[list[Child]] = []
+    for used in reversed(status.used_volumes[1:]):
+        if used.from_unix_us <= oldest_unix_ms * 1000:
+            break
+        left = (_EPOCH + timedelta(microseconds=used.from_unix_us - 1)).astimezone()
+        before, at = left.isoformat(sep=" "), local_time(left.timestamp())
+        undo = actions.backtrack(tab.fleet, tab.selection.cluster, slots, to=before)
+        button = offer(replace(undo, label="Undo", title=f"Undo the backtrack of {at}"), "small")
+        lsn = node("code", format_lsn(used.from_lsn))
+        rows.append([node("time", at), lsn, node("code.copyable", before), button])
+    return table(("Backtrack", "To LSN", "Undone by a backtrack to", ">"), rows) if rows else None
 
 
 def _backup(entry: CatalogEntry) -> Node:

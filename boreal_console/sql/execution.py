@@ -71,6 +71,10 @@ class Outcome:
         """The results of the last `MOST_RESULTS` statements."""
         self.statements = 0
         self.messages: list[str] = []
+        """The last `MOST_RESULTS` notices and warnings."""
+        self.message_count = 0
+        self.warnings = 0
+        """The number of the server's warnings, including those that were not kept."""
         self.error = ""
         self.unknown = False
         """Whether the SQL text may have committed despite the error."""
@@ -100,7 +104,20 @@ class Outcome:
 
     def add_message(self, text: str) -> None:
         """Add a notice or a warning of the server. Only the last `MOST_RESULTS` are kept."""
+        self.message_count += 1
         self.messages = [*self.messages[1 - MOST_RESULTS :], _shortened(text)]
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class Run:
+    """One run of the editor's text, from the request to its outcome."""
+
+    began_unix_s: float = field(default_factory=time.time)
+    cancelled: asyncio.Event = field(default_factory=asyncio.Event)
+    command: str = ""
+    """The equivalent shell command; empty if the run was refused before it had one."""
+    outcome: Outcome | None = None
+    """What became of the run; None until it has ended."""
 
 
 def _shortened(text: str) -> str:
@@ -125,9 +142,12 @@ async def run(
 ) -> Outcome:
     """Run SQL text in a session until it ends, is cancelled or times out.
 
-    Errors are reported in the returned outcome.
+    Errors are reported in the returned outcome. If the server does not confirm a cancellation, the
+    outcome is unknown for now, and is updated in place once the server answers.
     """
     outcome, began = Outcome(), time.monotonic()
+    if cancelled.is_set():
+        outcome.stopping.set()
     work = in_daemon_thread(lambda: _execute(session, text, outcome))
     waiter = asyncio.ensure_future(cancelled.wait())
     try:
@@ -150,6 +170,8 @@ def _execute(session: Session, text: str, outcome: Outcome) -> None:
     except BorealError as error:
         outcome.error = _shortened(error.message)
         outcome.unknown = isinstance(error, UnknownOutcome)
+    else:
+        outcome.error, outcome.unknown = "", False
 
 
 async def _stop(session: Session, outcome: Outcome, work: asyncio.Future[None]) -> None:

@@ -1,17 +1,21 @@
-"""Runs the editor's text on MySQL."""
+"""Runs the editor's text on MySQL.
+
+It sends one statement at a time, because the server keeps only the last one's warnings.
+"""
 
 from __future__ import annotations
 
 from typing import Any, Final
 
 import pymysql
-from pymysql.constants import CLIENT, CR, ER, SERVER_STATUS
+from pymysql.constants import CR, ER, SERVER_STATUS
 from pymysql.converters import encoders
 from pymysql.cursors import SSCursor
 
 from boreal.client.mysql_connection import MysqlConnection
 from boreal.errors import Failed, UnknownOutcome
 from boreal.model.plurals import counted
+from boreal_console.sql import mysql_script
 from boreal_console.sql.execution import (
     APPLICATION,
     CELL_CHARACTERS,
@@ -79,7 +83,6 @@ class MysqlSession:
             ssl_ca=str(login.authority) if login.authority else None,
             ssl_verify_cert=bool(login.authority),
             program_name=APPLICATION,
-            client_flag=CLIENT.MULTI_STATEMENTS,
             conv=_NO_DECODERS,
             autocommit=True,
             connect_timeout=CONNECT_S,
@@ -94,24 +97,61 @@ def _server_of(connection: _Connection) -> str:
         return str(cursor.fetchone())
 
 
-def _collect(connection: _Connection, text: str, outcome: Outcome) -> None:
-    with connection.cursor(SSCursor) as cursor:
-        cursor.execute(text)
-        while True:
-            result = outcome.begin(each[0] for each in cursor.description or ())
-            for row in cursor.fetchall_unbuffered():
-                outcome.add_row(map(_text, row))
-            if not cursor.description:
-                result.status = f"OK, {counted(cursor.rowcount, 'row')} affected"
-            if not cursor.nextset():
-                break
+def _collect(connection: _Connection, script: str, outcome: Outcome) -> None:
+    number, sql_mode = 0, _sql_mode(connection)
+    while script := mysql_script.from_first_statement(script):
+        if outcome.stopping.is_set():
+            raise Failed(f"cancelled after {counted(number, 'statement')}")
+        number += 1
+        with connection.cursor(SSCursor) as cursor:
+            statement = _execute_first(cursor, script, sql_mode)
+            warnings = _collect_results(cursor, outcome)
+        for level, code, message in connection.show_warnings() if warnings else ():
+            outcome.warnings += level != "Note"
+            outcome.add_message(f"Statement {number}: {level} {code}: {message}")
+        # A query after every statement would change what ROW_COUNT() returns to the next.
+        if mysql_script.may_set_mode(statement, sql_mode):
+            sql_mode = _sql_mode(connection)
+        script = script.removeprefix(statement)
     if outcome.stopping.is_set():
         outcome.add_message(
             "The text ran to its end despite the request to cancel. That only cuts MySQL's "
             "SLEEP() and BENCHMARK() short."
         )
-    for level, code, message in connection.show_warnings():
-        outcome.add_message(f"{level} {code}: {message}")
+
+
+def _sql_mode(connection: _Connection) -> int:
+    with connection.cursor() as cursor:
+        cursor.execute("select @@session.sql_mode limit 1")  # despite sql_select_limit
+        return mysql_script.mode_bits(cursor.fetchone()[0])
+
+
+def _execute_first(cursor: SSCursor, script: str, sql_mode: int) -> str:
+    """Send a script's first statement, and return its text."""
+    *shorter, longest = mysql_script.first_statements(script, sql_mode)
+    for statement in shorter:
+        try:
+            cursor.execute(statement)
+        except pymysql.ProgrammingError as error:
+            if error.args[0] != ER.PARSE_ERROR:
+                raise
+        else:
+            return statement
+    cursor.execute(longest)
+    return longest
+
+
+def _collect_results(cursor: Any, outcome: Outcome) -> int:
+    """Add a statement's results, of which CALL has several; return its number of warnings."""
+    while True:
+        result = outcome.begin(each[0] for each in cursor.description or ())
+        for row in cursor.fetchall_unbuffered():
+            outcome.add_row(map(_text, row))
+        if not cursor.description:
+            result.status = f"OK, {counted(cursor.rowcount, 'row')} affected"
+        warnings: int = cursor.warning_count
+        if not cursor.nextset():
+            return warnings
 
 
 def _is_in_transaction(connection: _Connection) -> bool:

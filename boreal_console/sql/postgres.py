@@ -8,6 +8,7 @@ from __future__ import annotations
 import selectors
 import time
 from collections.abc import Iterator
+from functools import partial
 from typing import Any, Final
 
 import psycopg
@@ -42,9 +43,7 @@ class PostgresSession:
         if "\0" in text:
             raise BadUsage("the text has a NUL character, at which PostgreSQL would end it")
         connection = self._connect()
-        connection.add_notice_handler(
-            lambda notice: outcome.add_message(f"{notice.severity}: {notice.message_primary}")
-        )
+        connection.add_notice_handler(partial(_add_notice, outcome))
         try:
             self._canceller = connection.pgconn.get_cancel()
             if outcome.stopping.is_set():
@@ -88,6 +87,11 @@ class PostgresSession:
             )
         except psycopg.Error as error:
             raise Failed(str(error)) from None
+
+
+def _add_notice(outcome: Outcome, notice: psycopg.errors.Diagnostic) -> None:
+    outcome.warnings += notice.severity_nonlocalized == "WARNING"
+    outcome.add_message(f"{notice.severity}: {notice.message_primary}")
 
 
 def _collect(connection: PGconn, text: str, outcome: Outcome) -> None:

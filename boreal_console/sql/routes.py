@@ -1,13 +1,12 @@
 """Chooses how the editor reaches a cluster's writer, or a secondary's readers, and as which user.
 
-It logs in as the cluster's master user, with the password in the cluster's secret. Only for
-`boreal` in a local fleet does it know the password itself. With --control, PostgreSQL is reached
-through the Data API, unless an address or a user is given.
+It logs in as the cluster's master user, with the password in a secret. Only for `boreal` in a local
+fleet does it know the password itself. With --control, PostgreSQL is reached through the Data API
+if the cluster has that, unless an address or a user is given.
 """
 
 from __future__ import annotations
 
-import json
 import shlex
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -23,6 +22,7 @@ from boreal.names import DATABASES, FIRST, MASTER_USER
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal_console.commands import AwsCommand, boreal, option
 from boreal_console.fleet import Fleet, described, primary_region_of
+from boreal_console.sql import master_secret
 from boreal_console.sql.data_api import DataApiSession
 from boreal_console.sql.execution import Login, Session
 from boreal_console.sql.mysql import MysqlSession
@@ -56,13 +56,15 @@ async def route(fleet: Fleet, cluster: str, given: Options, text: str) -> tuple[
         user, password, database = given.user or master, given.password, given.database
     else:
         found = await fleet.with_aws(lambda client: described(client, identifier_of(entry.spec)))
-        if not (secret := found.get("MasterUserSecret", {}).get("SecretArn")):
+        if not (secret := await master_secret.find(fleet, cluster)):
             raise BadUsage(f"no secret holds the password of {master}; enter it, or another user")
         database = given.database or found.get("DatabaseName", "")
-        if engine == POSTGRES and not (config or given.address or primary_region_of(entry)):
-            return _data_api(fleet, found["DBClusterArn"], secret, database, text)
-        stored = await fleet.aws("secretsmanager", "get_secret_value", SecretId=secret)
-        user, password = map(json.loads(stored["SecretString"]).get, ("username", "password"))
+        # The Data API takes a secret's current version, and a restored cluster has it turned off.
+        has_data_api = engine == POSTGRES and found.get("HttpEndpointEnabled")
+        is_direct = config or given.address or primary_region_of(entry) or secret.former_version
+        if has_data_api and not is_direct:
+            return _data_api(fleet, found["DBClusterArn"], secret.arn, database, text)
+        user, password = await master_secret.credentials(fleet, secret)
     host, port = _address(fleet, entry, given.address)
     login = _login(fleet, engine, (host, port), (user, password), database)
     words = ["mysql", "--password"] if engine == MYSQL else ["psql"]

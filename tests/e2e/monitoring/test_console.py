@@ -31,6 +31,8 @@ expect.set_options(timeout=TIMEOUT_S * 1000)
 MARKUP = "<script>alert(1)</script><img src=x onerror=alert(2)>"
 """Short enough for an identifier, which Performance Insights keeps while it removes literals."""
 
+INSERT = "insert into console_runs values (1)"
+
 
 @pytest.fixture(scope="module")
 def console(fleet):
@@ -193,7 +195,7 @@ async def test_killed_and_frozen_nodes_lose_the_write_quorum(page, fleet, repair
     fleet.boreal("pause", "sn-5")
     await expect(group(page, "Write quorum")).to_contain_text("Lost, 3 of 6")
     await expect(group(page, "Read quorum")).to_contain_text("Held, 3 of 6")
-    await expect(page.get_by_text("write quorum lost")).to_be_visible()
+    await expect(page.get_by_text("write quorum lost")).to_have_class("badge bad")
     await visit(page, "/")
     await expect(page.get_by_text("no write quorum").first).to_be_visible()
     await visit(page, "/sql")
@@ -257,6 +259,132 @@ async def test_the_editor_keeps_its_text_and_database_but_no_password(page):
     await visit(page, "/sql")
     for label, value in (entered | {"Password": ""}).items():
         await expect(page.get_by_label(label, exact=True)).to_have_value(value)
+
+
+@pytest.fixture
+def runs(postgres):
+    """A function that counts the rows of a new table, to which each run adds one."""
+    query = postgres.cluster.query
+    query("create table console_runs (n int)")
+    yield lambda: query("select count(*) from console_runs")[0][0]
+    query("drop table console_runs")
+
+
+async def test_run_sends_the_shown_text_once_and_its_outcome_is_kept(page, runs):
+    editor, run = page.get_by_label("SQL", exact=True), button(page, "Run")
+
+    async def count_after_a_further_run():
+        """The console handles events in order, so this run ends after all earlier ones."""
+        await expect(run).to_be_enabled()
+        await run_sql(page, f"select {runs()} + 1000 as further")
+        await expect(results.get_by_role("columnheader")).to_have_text("further")
+        await editor.fill(INSERT)
+        return runs()
+
+    await visit(page, "/sql")
+    results = await run_sql(page, INSERT)
+    await expect(results).to_contain_text("INSERT 0 1")
+    await editor.fill(f"select '{'x' * 1_100_000}'")
+    await run.click()
+    await expect(results).to_contain_text("more than 60,000 characters")
+    assert runs() == 1
+
+    await editor.fill(INSERT)
+    await run.hover()
+    for count in (1, 2):  # a double click, between whose halves the statement ends
+        await page.mouse.down(click_count=count)
+        await page.mouse.up(click_count=count)
+        await expect(results).to_contain_text("INSERT 0 1")
+    assert await count_after_a_further_run() == 2
+
+    for expected, (target, keys) in enumerate([(editor, ["Control"]), (run, [])], 3):
+        await target.focus()
+        for key in [*keys, "Enter"]:
+            await page.keyboard.down(key)
+        await expect(results).to_contain_text("INSERT 0 1")
+        await page.keyboard.down("Enter")  # a held key repeats
+        for key in ["Enter", *keys]:
+            await page.keyboard.up(key)
+        assert await count_after_a_further_run() == expected
+
+    await run_sql(page, f"{INSERT}; commit; select pg_sleep(40)")
+    await asyncio.to_thread(until, lambda: runs() == 5, "the commit")
+    await page.reload()
+    await expect(results).to_contain_text("Canceling statement")
+    await expect(results).to_contain_text("INSERT 0 1COMMIT")
+
+
+async def test_text_that_is_typed_before_the_draft_arrives_stays_as_it_is(page):
+    editor, held, connected = page.get_by_label("SQL", exact=True), [], asyncio.Event()
+
+    def delay(socket):
+        """Hold the console's messages until `connected` is set, and the browser's for good."""
+        server = socket.connect_to_server()
+        socket.on_message(lambda text: "event" in text or server.send(text))
+        server.on_message(
+            lambda text: (
+                socket.send(text) if connected.is_set() or text[:2] != "42" else held.append(text)
+            )
+        )
+        sockets.append(socket)
+
+    await visit(page, "/sql")
+    await expect(await run_sql(page, "select 'draft'")).to_contain_text("1 row")
+    sockets = []
+    await page.route_web_socket(re.compile("socket.io"), delay)
+    await page.reload()
+    await asyncio.to_thread(until, lambda: "draft" in str(held), "the draft")
+    await editor.press_sequentially("sel")
+    for text in held:
+        sockets[0].send(text)
+    connected.set()
+    await expect(page.locator(".service")).to_have_count(2)
+    await editor.press_sequentially("ect 2")
+    await expect(editor).to_have_value("select 2")
+
+
+async def test_a_small_window_shows_everything_and_back_keeps_the_theme(page):
+    await page.set_viewport_size({"width": 1024, "height": 625})
+    await page.get_by_role("link", name="Topology").click()
+    for number in range(1, 7):
+        await group(page, f"sn-{number}").wait_for()
+        box = await group(page, f"sn-{number}").bounding_box()
+        assert box["x"] + box["width"] < 1024
+    await expect(button(page, "Dark")).to_be_in_viewport(ratio=1)
+    await page.set_viewport_size({"width": 1366, "height": 400})
+    await button(page, "Dark").click()
+    await expect(page.locator("body")).to_have_class(re.compile("body--dark"))
+    await page.go_back()
+    await expect(page.get_by_role("heading", level=1)).to_have_text("Clusters")
+    await expect(page.locator("body")).to_have_class(re.compile("body--dark"))
+    await button(page, "Auto").click()
+    await expect(page.locator("body")).to_have_class(re.compile("body--light"))
+
+
+async def test_an_alarm_is_not_replaced_and_outlasts_its_cluster(page, account):
+    cloudwatch, dialog = account.client("cloudwatch"), page.get_by_role("dialog")
+    await visit(page, "/metrics")
+    await button(page, "Create alarm").click()
+    await dialog.get_by_label("Name").fill("taken")
+    await dialog.get_by_label("Threshold").fill("1")
+    await expect(dialog.get_by_label("Command")).to_contain_text("--threshold 1")
+    cloudwatch.put_metric_alarm(
+        AlarmName="taken",
+        Namespace="AWS/RDS",
+        MetricName="CPUUtilization",
+        Dimensions=[{"Name": "DBClusterIdentifier", "Value": "gone"}],
+        Statistic="Average",
+        Period=60,
+        EvaluationPeriods=1,
+        ComparisonOperator="GreaterThanThreshold",
+        Threshold=2,
+    )
+    await dialog.get_by_role("button").last.click()
+    await expect(page.locator(".outcome")).to_contain_text("An alarm has this name")
+    orphans = page.get_by_role("region", name="Alarms of deleted clusters")
+    await expect(orphans).to_contain_text("CPUUtilization > 2")
+    await perform(page, "Delete taken")
+    await expect(orphans).to_have_count(0)
 
 
 async def test_a_chart_s_tooltip_and_an_alarm_s_name_stay_text(page, account):
@@ -327,6 +455,10 @@ async def test_a_stopped_cluster_is_started(page, fleet, postgres):
     await asyncio.to_thread(fleet.boreal, "clone", "console-stopped")
     await asyncio.to_thread(await_available)
     await asyncio.to_thread(postgres.rds.stop_db_cluster, **named)
+    await visit(page, "/sql?cluster=console-stopped")
+    remedy = re.compile("is stopped; `boreal up .*--cluster console-stopped` starts it")
+    await expect(await run_sql(page, "select 1")).to_contain_text(remedy)
+    await visit(page, "/")
     assert await perform(page, "Start console-stopped") == (
         "aws rds start-db-cluster --db-cluster-identifier console-stopped"
     )
@@ -355,6 +487,10 @@ async def test_snapshot_restore_backtrack_and_a_paused_clone(page, fleet, past):
     await perform(page, "Snapshot main", {"Name": "console-kept"})
     await perform(page, "Backtrack main", {"To": past})
     assert await asyncio.to_thread(fleet.query, "select n from console_past") == [(1,)]
+    await page.reload()
+    undo = page.get_by_role("button", name="Undo the backtrack").first
+    await perform(page, await undo.get_attribute("aria-label"))
+    assert await asyncio.to_thread(fleet.query, "select n from console_past") == [(1,), (2,)]
     assert await perform(page, "Restore console-kept", {"Name": "console-dev"}) == (
         "boreal restore console-dev --snapshot console-kept"
     )
@@ -463,5 +599,10 @@ async def test_with_only_the_apis(browser, fleet, account, managed):
             await run_sql(page, "select user, interval '1 day'")
             await expect(results.get_by_role("cell")).to_have_text(["dbadmin", "1 day"])
 
+            await asyncio.to_thread(fleet.boreal, "clone", "console-copy", f"--from={managed}")
+            await visit(page, "/sql?cluster=console-copy")
+            await expect(await run_sql(page, "select user")).to_contain_text("dbadmin")
+
             await visit(page, "/")
+            await perform(page, "Delete console-copy")
             assert "--control" in await perform(page, f"Delete {managed}")

@@ -6,13 +6,15 @@ Method: its sessions run against both engines, without a browser.
 from __future__ import annotations
 
 import asyncio
+import re
 
+import psycopg
 import pytest
 
 from boreal.errors import BadUsage
 from boreal_console.fleet import Fleet, Setup
 from boreal_console.sql import execution, routes
-from tests.support.waiting import until_async
+from tests.support.waiting import until, until_async
 
 SLEEP = {"postgres": "select pg_sleep(600)", "mysql": "select 1 from (select 1) t where sleep(600)"}
 SLEEPING = {
@@ -79,6 +81,72 @@ async def test_what_an_error_rolls_back_is_shown_so(run, database):
 async def test_no_rollback_is_claimed_if_the_text_may_have_committed(run, last):
     outcome = await run(f"select 1; {last}")
     assert (outcome.unknown, outcome.results[0].rolled_back) == (True, False)
+
+
+@pytest.mark.parametrize("database", ["mysql"], indirect=True)
+async def test_each_statement_s_warnings_are_shown(run):
+    outcome = await run(
+        "create temporary table cut (s char(2)); insert ignore into cut values ('abc'); "
+        "select cast('1x' as signed); select s from cut"
+    )
+    assert [each.rpartition(":")[0] for each in outcome.messages] == [
+        "Statement 2: Warning 1265",
+        "Statement 3: Warning 1292: Truncated incorrect INTEGER value",
+    ]
+    assert (outcome.warnings, outcome.results[-1].rows) == (2, [["ab"]])
+    outcome = await run("select cast('1x' as signed);" + "select 1;" * 30 + "select missing")
+    assert (outcome.warnings, "missing" in outcome.error) == (1, True)
+
+
+@pytest.mark.parametrize("database", ["mysql"], indirect=True)
+async def test_statements_end_where_mysql_ends_them(run):
+    outcome = await run(
+        "create procedure console_two() begin select 'a;' as `;`; select 2; end; -- not; here\n"
+        "call console_two(); drop procedure console_two;; select 3 /* ; */ # ;\n + 1;"
+        "/*!80000 select 5 */; set sql_mode = 'NO_BACKSLASH_ESCAPES'; select '\\'; "
+        "set sql_mode = 'ANSI_QUOTES'; select 6 as \"\\\"; select 7; -- the end"
+    )
+    values = [each.rows[0][0] for each in outcome.results if each.columns]
+    assert (outcome.error, values) == ("", ["a;", "2", "4", "5", "\\", "6", "7"])
+    outcome = await run("select 1; create procedure broken() begin selec 2; end; select 3")
+    assert ("ERROR 1064" in outcome.error, outcome.statements) == (True, 1)
+
+
+async def test_an_unconfirmed_cancellation_gets_its_outcome_when_the_server_answers(
+    fleet, monkeypatch
+):
+    monkeypatch.setattr(execution, "_CANCEL_S", 0.1)
+    text = (
+        "do $$ begin loop begin perform pg_advisory_lock(7); exit; "
+        "exception when query_canceled then null; end; end loop; end $$"
+    )
+    local = Fleet(Setup(place=fleet.config, aws_variables={}), control=None)
+    session, _ = await routes.route(local, "main", routes.Options(), text)
+    cancelled = asyncio.Event()
+    with psycopg.connect(fleet.config.dsn, autocommit=True) as holder:
+        holder.execute("select pg_advisory_lock(7)")
+        running = asyncio.ensure_future(execution.run(session, text, cancelled))
+        waits = "select 1 from pg_locks where not granted"
+        await asyncio.to_thread(until, lambda: holder.execute(waits).fetchall(), "the lock wait")
+        cancelled.set()
+        outcome = await running
+        assert outcome.unknown
+    await asyncio.to_thread(until, lambda: not outcome.unknown, "the server's answer")
+    assert (outcome.error, outcome.results[0].status) == ("", "DO")
+
+
+def test_a_stopped_cluster_and_a_taken_name_get_their_remedies(fleet, postgres):
+    def status():
+        return postgres.rds.describe_db_clusters(**named)["DBClusters"][0]["Status"]
+
+    named = {"DBClusterIdentifier": "console-off"}
+    fleet.boreal("clone", "console-off")
+    assert "already; choose another name" in fleet.boreal("clone", "console-off", check=False)
+    postgres.rds.stop_db_cluster(**named)
+    until(lambda: status() == "stopped", "the stop")
+    refusal = fleet.boreal("psql", "--cluster=console-off", "-c", "select 1", check=False)
+    fleet.boreal("drop", "console-off", "--yes")
+    assert re.search("is stopped; `boreal up .*--cluster console-off` starts it", refusal)
 
 
 async def test_a_deleted_cluster_is_named_as_such(fleet):

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import shlex
 import sys
+from datetime import UTC, datetime
 from types import SimpleNamespace
 
 import pytest
@@ -23,16 +24,16 @@ from boreal.rpc.generated.catalog_pb2 import BlueGreen, CatalogEntry, Placement
 from boreal.rpc.generated.control_pb2 import ClusterStatus, Event
 from boreal.rpc.generated.regions_pb2 import GlobalClusterState
 from boreal_cli.main import main
-from boreal_console import actions, blue_green, failovers
+from boreal_console import actions, alarms, blue_green, failovers
 from boreal_console.charts import bars, chart
 from boreal_console.clone_tree import descendants, tree
 from boreal_console.commands import AwsCommand
 from boreal_console.fleet import Fleet, Setup
 from boreal_console.members import members_of
 from boreal_console.nodes import empty
-from boreal_console.pages import connect, cost, regions, topology
+from boreal_console.pages import connect, cost, logs, regions, snapshots, topology
 from boreal_console.selection import Selection
-from boreal_console.sql import execution
+from boreal_console.sql import execution, master_secret
 
 
 def remote_fleet(runtime=""):
@@ -260,6 +261,74 @@ def test_instances_on_kubernetes_are_drawn_in_the_zones_of_their_pods():
     columns = [zones.keys() & texts(column) for column in drawing.children[1].children]
     assert columns == [set(), {"db-1"}, set()]
     assert zones.keys() & texts(outside) == {"db-2", "db-3"}
+
+
+@pytest.mark.parametrize(
+    ("kind", "tone"),
+    [
+        *((name, "bad") for name in Event.Kind.keys() if name.endswith(("LOST", "FAILED"))),  # noqa: SIM118
+        ("STORAGE_FULL", "bad"),
+        ("GLOBAL_FAILOVER_STARTED", "warning"),
+        ("WRITE_QUORUM_BACK", "good"),
+        ("INSTANCE_ADDED", "idle"),
+    ],
+)
+def test_an_event_s_badge_shows_its_severity(kind, tone):
+    (row,) = logs.events_table([Event(kind=kind)]).children[0].children[1].children
+    assert row.children[1].children[0].classes == f"badge {tone}"
+
+
+@pytest.mark.parametrize(
+    ("metric", "statistic", "word"),
+    [("CPUUtilization", "Average", "average"), ("DatabaseConnections", "Maximum", "highest")],
+)
+def test_an_alarm_s_dialog_says_which_value_counts(metric, statistic, word):
+    given = {"name": "a", "metric": metric, "operator": "LessThanThreshold", "threshold": "1"}
+    command = alarms._create("main", [metric], set()).command(given)
+    assert (command.parameters["Statistic"], word in command.note) == (statistic, True)
+
+
+def test_the_page_of_all_events_has_old_ones():
+    assert "long ago" in texts(logs.events_card([Event(unix_ms=1, message="long ago")], ""))
+
+
+def test_a_switch_of_the_storage_type_names_its_limit():
+    assert "once in 30 days" in cost._switch("main", STANDARD).on_click.effect
+
+
+def test_the_history_has_the_time_that_undoes_each_backtrack():
+    starts = [{}, {"from_unix_us": 1_000_000}, {"from_unix_us": 1_800_000_000_123_000}]
+    tab = SimpleNamespace(fleet=remote_fleet(), selection=Selection())
+    shown = snapshots._backtracks(tab, ClusterStatus(used_volumes=starts), 2000, ())
+    (row,) = shown.children[0].children[1].children  # the older one has left the history
+    undo = row.children[-1].children[0].on_click
+    target = undo.command({"to": undo.fields[0].value}).arguments[-1]
+    assert datetime.fromisoformat(target) == datetime.fromisoformat("2027-01-15 08:00:00.122999Z")
+
+
+@pytest.mark.parametrize(("copied_s", "version"), [(15, "first"), (25, ""), (35, "")])
+async def test_a_copy_has_the_password_of_its_source_at_that_time(copied_s, version):
+    versions = [
+        {"VersionId": name, "VersionStages": [stage], "CreatedDate": datetime.fromtimestamp(s, UTC)}
+        for name, stage, s in [
+            ("first", "AWSPREVIOUS", 10),
+            ("second", "AWSCURRENT", 20),
+            ("third", "AWSPENDING", 30),
+        ]
+    ]
+    clusters = {"shop": {"MasterUserSecret": {"SecretArn": "arn"}}, "dev": {}}
+
+    def call(service, _, **given):
+        if service == "rds":
+            return {"DBClusters": [clusters[given["DBClusterIdentifier"]]]}
+        return {"Versions": versions}
+
+    fleet, kept, dev = remote_fleet(), entry("kept", "shop", snapshot=True), entry("dev", "kept")
+    kept.spec.created_unix_ms, dev.spec.created_unix_ms = copied_s * 1000, 99_000
+    fleet.known.entries.extend([entry("shop"), kept, dev])
+    fleet._aws = SimpleNamespace(call=call)
+    found = await master_secret.find(fleet, "dev")
+    assert (found.arn, found.former_version) == ("arn", version)
 
 
 def test_a_missing_price_gives_no_total():
