@@ -5,3 +5,10 @@ tree to NiceGUI's elements. A node has text and no markup, so users' text cannot
 
 Start reading at `server.py`.
 """
+
+import warnings
+
+with warnings.catch_warnings():
+    # NiceGUI 4.2 passes these to FastAPI at its import. Users can do nothing about that.
+    warnings.filterwarnings("ignore", "The `(docs|redoc)_url` parameter is deprecated")
+    import nicegui  # noqa: F401

@@ -44,7 +44,7 @@ class Subject(Enum):
     """The cluster or one of its instances, or no database at all."""
     OTHER = auto()
     DELETED = auto()
-    """Only clusters and instances that do not exist. As on AWS, their alarms remain."""
+    """Clusters and instances of which none exists. As on AWS, their alarms remain."""
 
 
 def fetch(client: AwsClient, cluster: str) -> list[Alarm]:
