@@ -70,6 +70,11 @@ def build(tab: Tab) -> None:
     _Editor(tab)
 
 
+def _cancel(run: Run | None) -> None:
+    if run:
+        run.cancelled.set()
+
+
 class _Editor:
     """The editor of one cluster in one browser tab.
 
@@ -101,7 +106,7 @@ class _Editor:
         ui.timer(_TARGETS_S, self._find_targets)
         ui.context.client.on_connect(self._attach)  # the browser has named its tab by then
         ui.context.client.on_connect(self._restore_draft)
-        ui.context.client.on_disconnect(lambda: self._own_run and self._own_run.cancelled.set())
+        ui.context.client.on_disconnect(lambda: _cancel(self._own_run))
         ui.timer(_RUN_S, self._show_run)  # it may have been begun by an earlier page
 
     def _build_fields(self) -> None:
@@ -211,14 +216,15 @@ class _Editor:
         self._buttons.show(
             [
                 node("button.button.primary", "Run", aria_disabled=disabled, data_runs=runs),
-                button("Cancel", self._cancel, "button", aria_disabled=str(not running).lower()),
+                button(
+                    "Cancel",
+                    lambda: _cancel(self._last_run),
+                    "button",
+                    aria_disabled=str(not running).lower(),
+                ),
                 node("span", badge("running", WARNING) if running else limits, role="status"),
             ]
         )
-
-    def _cancel(self) -> None:
-        if self._last_run:
-            self._last_run.cancelled.set()
 
     async def _run(self, event: GenericEventArguments) -> None:
         entered, runs_shown = event.args
