@@ -438,6 +438,12 @@ def prepare_directory(data_dir: Path) -> None:
         raise BadUsage(
             f"cannot make {data_dir}: {error.strerror}; choose another --data-dir"
         ) from error
+    if os.statvfs(fleet_of(data_dir)).f_flag & os.ST_NOEXEC:
+        raise BadUsage(
+            f"{data_dir} is on a file system that is mounted noexec, and a fleet runs programs "
+            "and libraries from its directory. Mount it with `exec`, or choose another --data-dir; "
+            "for `boreal exec --throwaway` and boreal.testing, another $TMPDIR"
+        )
     if os.geteuid() == 0:
         _check_reachable(data_dir.resolve())
 

@@ -10,6 +10,8 @@ import os
 import shutil
 import socket
 import stat
+import subprocess
+import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import suppress
@@ -21,7 +23,8 @@ import pytest
 from boreal.errors import BadUsage
 from boreal.local import allocation, cluster, ports
 from boreal.names import HOST, ZONES
-from tests.support.services import needs_root
+from tests.support.services import needs, needs_root
+from tests.support.waiting import TIMEOUT_S
 
 
 @pytest.fixture
@@ -231,6 +234,15 @@ def test_a_path_that_others_would_take_apart_is_refused(tmp_path: Path, name: st
     with pytest.raises(BadUsage, match="another --data-dir"):
         cluster.prepare_directory(tmp_path / name)
     assert not (tmp_path / name).exists()
+
+
+@needs("unshare")
+def test_a_file_system_that_runs_no_programs_is_refused(tmp_path: Path) -> None:
+    mounting = ("sh", "-c", 'mount -t tmpfs -o noexec tmpfs "$0" && exec "$@"', tmp_path)
+    code = f"from boreal.local.cluster import *; prepare_directory(Path('{tmp_path}/data'))"
+    command = ("unshare", "--map-root-user", "--mount", *mounting, sys.executable, "-c", code)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+    assert "mounted noexec" in done.stderr.splitlines()[-1]
 
 
 def test_an_impossible_directory_is_refused(tmp_path: Path) -> None:
