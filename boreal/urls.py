@@ -1,13 +1,16 @@
 """The connection URLs that Boreal hands out, which docs/connecting.md lists by driver.
 
 A cluster may require TLS. Most drivers negotiate it by themselves, but those of Node.js use it
-only if the URL says so. The query is therefore the least that makes them do that, and that the
+only if the URL says so. The query is therefore the least that makes them do that, and that most
 other drivers accept too:
 
 - PostgreSQL: `sslrootcert`. libpq refuses node-postgres's `sslmode=no-verify`, and node-postgres
   verifies the certificate under each of libpq's modes, so it needs the authority's file.
 - MySQL: `ssl` as JSON, for mysql2. SQLAlchemy and dj-database-url would pass that text on to
   PyMySQL, which fails on it, unless `ssl_ca` is there to take its place.
+
+No query suits every driver. dj-database-url passes `ssl_ca` on to mysqlclient, which refuses it. It
+would take `ssl-ca`, but SQLAlchemy passes that on to the driver, which refuses it in turn.
 """
 
 from __future__ import annotations

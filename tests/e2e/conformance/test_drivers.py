@@ -1,4 +1,4 @@
-"""Goal: drivers take Boreal's connection strings as they are, and connect with TLS.
+"""Goal: each driver of docs/connecting.md connects with TLS, if it is used as its row says.
 
 Method: a cluster of each engine that requires TLS. A small program for each driver prints its
 session's TLS version, given the output of `boreal dsn`, and under `boreal exec`.
@@ -9,6 +9,7 @@ import shutil
 import subprocess
 import sys
 from pathlib import Path
+from urllib.parse import parse_qsl, urlsplit
 
 import psycopg
 import pymysql
@@ -47,6 +48,18 @@ def javascript(tmp_path_factory):
     return npm.installed(PROGRAMS, tmp_path_factory.mktemp("javascript")) / "query.js"
 
 
+@pytest.fixture(scope="module")
+def other_python(tmp_path_factory):
+    """The command for a Python that also has the drivers that Boreal's tests lack."""
+    require("mariadb_config", "pkg-config")  # mysqlclient is compiled
+    directory, uv = tmp_path_factory.mktemp("python"), Path(sys.executable).with_name("uv")
+    packages = ("django", "dj-database-url", "mysqlclient", "aiomysql", "greenlet")
+    printed(
+        [uv, "pip", "install", f"--python={sys.executable}", f"--target={directory}", *packages]
+    )
+    return ("env", f"PYTHONPATH={directory}", sys.executable)
+
+
 def printed(command, **variables):
     done = subprocess.run(
         command,
@@ -79,7 +92,7 @@ def test_psql(of_engine):
     [
         ("postgres", "psycopg"),
         ("postgres", "asyncpg"),
-        ("mysql", "sqlalchemy"),
+        ("mysql", "sqlalchemy_pymysql"),
         pytest.param("postgres", "sqlalchemy", marks=pytest.mark.long),
     ],
 )
@@ -88,18 +101,28 @@ def test_python(of_engine, engine, driver):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("engine", TLS_VERSION)
-def test_django(of_engine, engine, tmp_path):
-    uv = Path(sys.executable).with_name("uv")
-    target = (f"--python={sys.executable}", f"--target={tmp_path}")
-    printed([uv, "pip", "install", *target, "django", "dj-database-url"])
-    python = ("env", f"PYTHONPATH={tmp_path}", sys.executable)
-    assert_connects(of_engine[engine], *python, PROGRAMS / "query.py", "django")
+@pytest.mark.parametrize(
+    ("engine", "driver"),
+    [
+        ("postgres", "django"),
+        ("postgres", "sqlalchemy_asyncpg"),
+        ("mysql", "django_mysqlclient"),
+        ("mysql", "django_pymysql"),
+        ("mysql", "sqlalchemy"),  # whose default driver is mysqlclient
+        ("mysql", "sqlalchemy_aiomysql"),
+    ],
+)
+def test_python_with_other_packages(of_engine, other_python, engine, driver):
+    assert_connects(of_engine[engine], *other_python, PROGRAMS / "query.py", driver)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("engine", "driver"), [("postgres", "pg"), ("postgres", "prisma-pg"), ("mysql", "mysql2")]
+    ("engine", "driver"),
+    [
+        *(("postgres", x) for x in ("pg", "prisma-pg", "sequelize", "typeorm", "slonik")),
+        *(("mysql", x) for x in ("mysql2", "sequelize", "typeorm")),
+    ],
 )
 def test_javascript(of_engine, javascript, engine, driver):
     assert_connects(of_engine[engine], "node", javascript, driver)
@@ -132,6 +155,17 @@ def test_pgx(of_engine, tmp_path):
     variables = {"GOPATH": str(DEBIAN_GO_PATH), "GOCACHE": str(tmp_path / "cache")}
     printed(["go", "build", "-o", program, source], GO111MODULE="off", **variables)
     assert_connects(of_engine["postgres"], program)
+
+
+@pytest.mark.parametrize(
+    ("engine", "keys"), [("postgres", ["sslrootcert"]), ("mysql", ["ssl", "ssl_ca"])]
+)
+def test_the_query_is_the_one_that_the_manuals_rows_are_for(of_engine, engine, keys):
+    cluster = of_engine[engine]
+    query = dict(parse_qsl(urlsplit(cluster.dsn).query))
+    assert list(query) == keys
+    assert query[keys[-1]] == str(cluster.config.fleet.authority)
+    assert query.get("ssl") in {None, '{"rejectUnauthorized":false}'}
 
 
 def test_a_program_can_replace_what_follows_the_last_slash(of_engine):

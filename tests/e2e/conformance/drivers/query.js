@@ -1,6 +1,8 @@
 // Usage: node query.js DRIVER SQL. Prints the first row's last value, from $DATABASE_URL.
 const url = process.env.DATABASE_URL;
 const [driver, sql] = process.argv.slice(2);
+const isMysql = url.startsWith("mysql:");
+const ssl = { rejectUnauthorized: false };
 
 // Prisma's client leaves the URL and the connections to its adapter.
 async function throughAdapter(factory) {
@@ -24,6 +26,31 @@ const drivers = {
     const [rows] = await pool.query({ sql, rowsAsArray: true });
     await pool.end();
     return rows;
+  },
+  async sequelize() {
+    const { Sequelize } = await import("sequelize");
+    const sequelize = isMysql
+      ? new Sequelize(url.split("?")[0], { dialectOptions: { ssl }, logging: false })
+      : new Sequelize(url, { logging: false });
+    const [rows] = await sequelize.query(sql);
+    await sequelize.close();
+    return rows.map(Object.values);
+  },
+  async typeorm() {
+    const { DataSource } = await import("typeorm");
+    const options = isMysql ? { type: "mysql", url, ssl } : { type: "postgres", url };
+    const source = await new DataSource(options).initialize();
+    const rows = await source.query(sql);
+    await source.destroy();
+    return rows.map(Object.values);
+  },
+  async slonik() {
+    const { createPool, sql: tag } = await import("slonik");
+    const pool = await createPool(`${url}&sslmode=no-verify`);
+    const template = Object.freeze(Object.assign([sql], { raw: Object.freeze([sql]) }));
+    const rows = await pool.any(tag.unsafe(template));
+    await pool.end();
+    return rows.map(Object.values);
   },
   async "prisma-pg"() {
     const { PrismaPg } = await import("@prisma/adapter-pg");

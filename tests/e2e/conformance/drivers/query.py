@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import ssl
 import sys
 
 URL = os.environ["DATABASE_URL"]
@@ -24,25 +25,60 @@ def with_asyncpg(sql):
     return asyncio.run(fetch())
 
 
-def with_sqlalchemy(sql):
+def with_sqlalchemy(sql, url=URL):
     import sqlalchemy
 
-    engine = sqlalchemy.create_engine(URL.replace("mysql://", "mysql+pymysql://"))
-    with engine.connect() as connection:
+    with sqlalchemy.create_engine(url).connect() as connection:
         return connection.exec_driver_sql(sql).one()
 
 
-def with_django(sql):
+def with_sqlalchemy_pymysql(sql):
+    return with_sqlalchemy(sql, URL.replace("mysql://", "mysql+pymysql://"))
+
+
+def with_sqlalchemy_asyncpg(sql):
+    url = URL.replace("postgresql://", "postgresql+asyncpg://").partition("?")[0]
+    return asyncio.run(through_async_engine(sql, url))
+
+
+def with_sqlalchemy_aiomysql(sql):
+    import sqlalchemy
+
+    url = sqlalchemy.make_url(URL).set(drivername="mysql+aiomysql")
+    context = ssl.create_default_context(cafile=url.query["ssl_ca"])
+    return asyncio.run(through_async_engine(sql, url, ssl=context))
+
+
+async def through_async_engine(sql, url, **connect_args):
+    from sqlalchemy.ext.asyncio import create_async_engine
+
+    engine = create_async_engine(url, connect_args=connect_args)
+    async with engine.connect() as connection:
+        row = (await connection.exec_driver_sql(sql)).one()
+    await engine.dispose()
+    return row
+
+
+def with_django(sql, url=URL):
     import dj_database_url
-    import pymysql
     from django.conf import settings
     from django.db import connection
 
-    pymysql.install_as_MySQLdb()
-    settings.configure(DATABASES={"default": dj_database_url.config()})
+    settings.configure(DATABASES={"default": dj_database_url.parse(url)})
     with connection.cursor() as cursor:
         cursor.execute(sql)
         return cursor.fetchone()
+
+
+def with_django_mysqlclient(sql):
+    return with_django(sql, URL.replace("&ssl_ca=", "&ssl-ca="))
+
+
+def with_django_pymysql(sql):
+    import pymysql
+
+    pymysql.install_as_MySQLdb()
+    return with_django(sql)
 
 
 if __name__ == "__main__":
