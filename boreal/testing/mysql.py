@@ -45,6 +45,16 @@ _OTHER_DEFINERS: Final = " UNION ALL ".join(
     )
 )
 """SQL that finds a database's events, and objects that keep an account from being dropped."""
+_GRANTEES: Final = f"""SELECT user, host FROM mysql.db WHERE db = '{TEMPLATE}'
+    UNION SELECT user, host FROM mysql.tables_priv WHERE db = '{TEMPLATE}'
+    UNION SELECT user, host FROM mysql.procs_priv WHERE db = '{TEMPLATE}'
+    UNION SELECT user, host FROM mysql.user WHERE INSTR(user_attributes, '"{TEMPLATE}"')"""
+"""SQL that finds the accounts with privileges in the template, or with a partial revoke there."""
+_GRANTED_ON: Final = re.compile(rf"( ON (?:PROCEDURE |FUNCTION )?)`{TEMPLATE}`\.")
+_NO_SUCH_OBJECT: Final = (ER.BAD_FIELD_ERROR, ER.NO_SUCH_TABLE, ER.SP_DOES_NOT_EXIST)
+_IS_READ_ONLY: Final = f"""SELECT INSTR(options, 'READ ONLY=1')
+    FROM information_schema.schemata_extensions WHERE schema_name = '{TEMPLATE}'"""
+_SCHEMA_READ_ONLY: Final = 3989
 
 
 class MysqlTemplate:
@@ -77,8 +87,8 @@ class MysqlTemplate:
         """Do nothing: on MySQL, the first copy fetches the template's pages."""
 
     def copy(self, name: str) -> None:
-        """Create the database `name` with the template's tables, rows, counters, routines, views
-        and triggers.
+        """Create the database `name` with the template's tables, rows, counters, routines, views,
+        triggers and grants.
         """
         definitions, inserts = self._contents
         for definition in definitions:
@@ -90,9 +100,11 @@ class MysqlTemplate:
                 *(inserts[definition.name] if definition.kind == "TABLE" else ()),
             ):
                 self._session.run(statement)
-        self._session.rows(
-            "USE information_schema"
-        )  # or it would be ended with the copy's sessions
+        self._session.rows("SET NAMES utf8mb4")
+        self._copy_grants(name)
+        if self._is_read_only:
+            self._session.rows(f"ALTER DATABASE {name} READ ONLY = 1")
+        self._session.rows("USE information_schema")  # or it would end with the copy's sessions
 
     def isolate(self, name: str) -> bool:
         """End the sessions of a test's database; return False if it can still affect the next
@@ -111,6 +123,9 @@ class MysqlTemplate:
         try:
             self._session.rows(f"DROP DATABASE IF EXISTS {name}")
         except SqlFailed as error:
+            if error.number == _SCHEMA_READ_ONLY:
+                self._session.rows(f"ALTER DATABASE {name} READ ONLY = 0")
+                return self.drop(name)
             if error.number != ER.LOCK_WAIT_TIMEOUT:
                 raise
             return False
@@ -148,6 +163,27 @@ class MysqlTemplate:
         for event in (each.name.name for each in definitions if each.kind == "EVENT"):
             raise _refusal(f"the event {event} would run in the template too, and change it")
         return definitions, inserts
+
+    @cached_property
+    def _is_read_only(self) -> bool:
+        return bool(self._session.value(_IS_READ_ONLY))
+
+    @cached_property
+    def _grants(self) -> list[str]:
+        """The lines of SHOW GRANTS that are about the template or its objects."""
+        with self._connect() as session:
+            session.rows("SET sql_mode = '', sql_quote_show_create = ON")
+            accounts = ("@".join(map(quote_name, each)) for each in session.rows(_GRANTEES))
+            lines = (x for each in accounts for x in session.column(f"SHOW GRANTS FOR {each}"))
+            return list(filter(_GRANTED_ON.search, lines))
+
+    def _copy_grants(self, name: str) -> None:
+        for line in self._grants:
+            try:
+                self._session.rows(_GRANTED_ON.sub(rf"\1{name}.", line, count=1))
+            except SqlFailed as error:
+                if error.number not in _NO_SUCH_OBJECT:  # grants outlast a dropped object
+                    raise
 
     def _end_sessions(self, database: str) -> bool:
         """Kill the sessions that use a database, and return whether there were any."""

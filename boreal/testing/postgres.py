@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from functools import cached_property
 from typing import Final
 
 import psycopg
@@ -10,8 +11,13 @@ from psycopg import errors
 
 from boreal.engines.postgres.wal_positions import INSERT_LSN
 from boreal.system.environment import own_conninfo
+from boreal.testing.database_properties import DatabaseProperties
 from boreal.testing.template import DROP_WAIT_S, TEMPLATE
 
+_OPTIONS: Final = (
+    "-c statement_timeout=0 -c idle_session_timeout=0 -c default_transaction_read_only=off"
+)
+"""The options of Boreal's sessions. The user's settings are for their own."""
 _LOG_SEQUENCES: Final = """
     SELECT setval(oid, pg_sequence_last_value(oid)) FROM pg_class
     WHERE CASE WHEN relkind = 'S' AND relpersistence <> 't'
@@ -54,9 +60,7 @@ class PostgresTemplate:
 
     def __init__(self, dsn: str) -> None:
         self._dsn = dsn
-        # The user's timeouts are for their own sessions.
-        options = "-c statement_timeout=0 -c idle_session_timeout=0"
-        self._connection = psycopg.connect(own_conninfo(dsn, options=options), autocommit=True)
+        self._connection = psycopg.connect(own_conninfo(dsn, options=_OPTIONS), autocommit=True)
 
     def create(self) -> None:
         """Create the template database, empty."""
@@ -66,7 +70,8 @@ class PostgresTemplate:
         """Finish the prepared template: log its sequences' exact values, and end its sessions,
         which would block a copy.
         """
-        with psycopg.connect(own_conninfo(self._dsn, dbname=TEMPLATE), autocommit=True) as session:
+        conninfo = own_conninfo(self._dsn, dbname=TEMPLATE, options=_OPTIONS)
+        with psycopg.connect(conninfo, autocommit=True) as session:
             session.execute(_LOG_SEQUENCES)
         self._execute(f"ALTER DATABASE {TEMPLATE} ALLOW_CONNECTIONS false")
         self._connection.execute(
@@ -88,7 +93,10 @@ class PostgresTemplate:
         """Create the database `name` from the template, with FILE_COPY, which writes one WAL record
         instead of every page.
         """
-        self._execute(f"CREATE DATABASE {name} TEMPLATE {TEMPLATE} STRATEGY file_copy")
+        options = self._properties.options
+        self._execute(f"CREATE DATABASE {name} TEMPLATE {TEMPLATE} STRATEGY file_copy {options}")
+        if statements := self._properties.statements(name):
+            self._execute(";".join(statements))  # in one commit
 
     def isolate(self, name: str) -> bool:
         """End the sessions of a test's database; return False if it can still affect the next
@@ -127,6 +135,10 @@ class PostgresTemplate:
     def close(self) -> None:
         """Close the connection."""
         self._connection.close()
+
+    @cached_property
+    def _properties(self) -> DatabaseProperties:
+        return DatabaseProperties.read(self._connection, TEMPLATE)
 
     def _execute(self, statement: str) -> None:
         self._connection.execute(statement.encode())

@@ -138,3 +138,35 @@ def test_a_drop_does_not_wait_for_a_prepared_transaction(cluster, template, monk
 def test_what_cannot_be_copied_is_refused(cluster, template, statements, reason):
     with pytest.raises(BadUsage, match=reason):
         prepare(cluster, template, statements)
+
+
+def test_a_copy_has_the_templates_grants_and_options(cluster, template):
+    statements = [
+        "create table t (n int, secret int)",
+        "create table gone (n int)",
+        "create function f() returns int deterministic return 1",
+        "create user narrow identified by 'narrow', wide",
+        f"grant insert on {TEMPLATE}.* to narrow",
+        "grant select (n) on t to narrow with grant option",
+        "grant execute on function f to narrow",
+        "grant select on gone to narrow",
+        "drop table gone",
+        "grant select on *.* to wide",
+        f"revoke select on {TEMPLATE}.* from wide",
+        "alter database collate latin1_bin",
+        "alter database read only = 1",
+    ]
+    prepare(cluster, template, statements)
+    template.copy("granted")
+
+    def shown(database):
+        grants = (
+            x for user in ("narrow", "wide") for x in cluster.query(f"show grants for {user}")
+        )
+        lines = [*(x for (x,) in grants), cluster.query(f"show create database {database}")[0][1]]
+        return {x.replace(database, "") for x in lines if f"`{database}`" in x and "gone" not in x}
+
+    assert shown("granted") == shown(TEMPLATE)
+    assert "REVOKE SELECT ON ``.* FROM `wide`@`%`" in shown("granted")
+    assert template.drop("granted")
+    cluster.run("drop user narrow, wide")
