@@ -47,6 +47,8 @@ class Defect(Enum):
     HANGING_SESSIONS = auto()
     LOST_SESSION_STATE = auto()
     SESSIONS_ON_FORMER_BLUE = auto()
+    SESSIONS_ON_READER = auto()
+    FEW_COMMITS = auto()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -165,13 +167,8 @@ def judge(asked: Sequence[Check], timing: Timing, seen: Observation | None = Non
 def _with_warnings(
     passed: Judgement, asked: Sequence[Check], timing: Timing, seen: Observation
 ) -> Judgement:
-    lost = session_state.find_lost(seen.samples, timing.first_fault_s)
-    defect = Defect.SESSIONS_ON_FORMER_BLUE if _on_former_blue(seen) else None
-    return replace(
-        passed,
-        warnings=tuple(_warnings(asked, timing, seen, lost)),
-        defect=Defect.LOST_SESSION_STATE if lost else defect,
-    )
+    warnings = dict(_warnings(asked, timing, seen))
+    return replace(passed, warnings=tuple(warnings.values()), defect=next(iter(warnings), None))
 
 
 def _on_former_blue(seen: Observation) -> int:
@@ -281,32 +278,38 @@ def _successes(checks: Sequence[Check], samples: Sequence[Sample]) -> int:
 
 
 def _warnings(
-    checks: Sequence[Check], timing: Timing, seen: Observation, lost: Sequence[str]
-) -> Iterator[str]:
-    if lost:
+    checks: Sequence[Check], timing: Timing, seen: Observation
+) -> Iterator[tuple[Defect, str]]:
+    """Yield each defect that no check has run into, with its warning."""
+    if lost := session_state.find_lost(seen.samples, timing.first_fault_s):
         names = ", ".join(lost[:_SHOWN]) + ", ..." * (len(lost) > _SHOWN)
-        yield f"a session had this before the fault, and none has taken it again: {names}"
+        text = f"a session had this before the fault, and none has taken it again: {names}"
+        yield Defect.LOST_SESSION_STATE, text
     if on_blue := _on_former_blue(seen):
-        yield (
+        text = (
             f"sessions that are still open on the former blue cluster: {on_blue}. A write through "
             "one fails, and a read misses every later change"
         )
+        yield Defect.SESSIONS_ON_FORMER_BLUE, text
     elif seen.symptoms and seen.symptoms.stale_sessions:
-        yield (
+        text = (
             f"sessions to the writer endpoint that are still open on a reader: "
             f"{seen.symptoms.stale_sessions}. A write through one fails; have the application "
             "refuse a reader when it connects, or limit the lifetime of connections"
         )
+        yield Defect.SESSIONS_ON_READER, text
     late = seen.since(timing.last_fault_s + timing.within_s / 2)
     if held := max((each.symptoms.held_silent_sessions for each in late), default=0):
-        yield (
+        text = (
             "sessions of the lost writer that the application still had open after half of the "
             f"allowed time: {held}. A request on one hangs; give the connections a socket "
             "timeout. That does not close an idle one, so also add a check that uses it, or limit "
             "its idle time"
         )
+        yield Defect.HANGING_SESSIONS, text
     if few := _few_commits(checks, seen, _steady_s(checks, timing, seen)):
-        yield f"{few}. If not every check needs a commit of its own, {_COUNT_IDS}"
+        text = f"{few}. If not every check needs a commit of its own, {_COUNT_IDS}"
+        yield Defect.FEW_COMMITS, text
 
 
 def _recovery(

@@ -11,6 +11,8 @@ from lab.checkers.causes import (
     SESSION_STATE_IS_LOST,
     SESSIONS_HANG,
     SESSIONS_STAY_ON_BLUE,
+    WRITES_ARE_MISCOUNTED,
+    WRITES_REACH_A_READER,
     likely_cause,
 )
 from lab.deployments.roles import UNAVAILABLE, WRITER
@@ -24,6 +26,8 @@ _CAUSES = {
     recovery.Defect.SESSIONS_ON_FORMER_BLUE: SESSIONS_STAY_ON_BLUE,
     recovery.Defect.HANGING_SESSIONS: SESSIONS_HANG,
     recovery.Defect.LOST_SESSION_STATE: SESSION_STATE_IS_LOST,
+    recovery.Defect.SESSIONS_ON_READER: WRITES_REACH_A_READER,
+    recovery.Defect.FEW_COMMITS: WRITES_ARE_MISCOUNTED,
 }
 
 

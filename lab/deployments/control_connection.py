@@ -21,7 +21,7 @@ type Request[T] = Callable[[ControlClient], Coroutine[Any, Any, T]]
 class ControlConnection:
     """A blocking connection to local control planes, to be used as a context manager.
 
-    All calls run on one event loop thread, because grpc.aio does not support several at once.
+    All calls run on one event loop thread, because a channel of grpc.aio belongs to one loop.
     """
 
     def __init__(self) -> None:
@@ -68,9 +68,22 @@ class ControlConnection:
 
     async def _serve(self) -> None:
         self._loop, self._over = asyncio.get_running_loop(), asyncio.Event()
+        self._loop.set_exception_handler(_report_unless_of_other_loop)
         async with self._stack:
             self._ready.set()
             await self._over.wait()
+
+
+def _report_unless_of_other_loop(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """Report an event loop's error, unless gRPC has found that a call's own loop has ended.
+
+    Operations such as a clone run a short loop of their own. All loops share gRPC's completion
+    queue, so the end of a call that such a loop has cancelled can arrive here, and nothing waits
+    for it.
+    """
+    is_grpcs = "PollerCompletionQueue._handle_events" in context["message"]
+    if not (is_grpcs and str(context.get("exception")) == "Event loop is closed"):
+        loop.default_exception_handler(context)
 
 
 async def compare(remote: ControlClient) -> VerifyResult:

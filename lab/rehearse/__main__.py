@@ -28,7 +28,7 @@ from lab.rehearse.options import (
     duration_option,
     report_options,
 )
-from lab.rehearse.results import Outcome, as_junit, conclusion, outcome_of
+from lab.rehearse.results import Outcome, as_junit, conclusion, outcome_of, skipped_lines
 from lab.rehearse.run import run_scenarios, void_outcome
 from lab.rehearse.scenarios import SCENARIOS
 from lab.running.display import Display
@@ -235,12 +235,15 @@ def _publish(outcomes: Sequence[Outcome], reports: ReportOptions) -> None:
 
 
 def _print(outcomes: Sequence[Outcome], display: Display) -> None:
-    width = max(len(each.scenario) for each in outcomes)
+    tested = [each for each in outcomes if not each.skipped]
+    width = max((len(each.scenario) for each in tested), default=0)
     click.echo()
-    for each in outcomes:
+    for each in tested:
         display.status_line(each.holds, f"{each.scenario:<{width}}  {each.summary}")
         for line in each.details:
             display.log(f"{'':<{width}}  {line}")
+    if lines := skipped_lines(outcomes):
+        click.echo("\n".join(("", *lines)))
     for cause in dict.fromkeys(each.cause for each in outcomes if each.cause):
         click.echo(f"\n{cause}")
     click.echo(f"\n{conclusion(outcomes)}")

@@ -112,6 +112,14 @@ def outcome_of(scenario: str, result: Result, report: Path, *, is_named: bool) -
     )
 
 
+def skipped_lines(outcomes: Sequence[Outcome]) -> list[str]:
+    """The list of the skipped scenarios with their reasons; empty if there is none."""
+    skipped = [each for each in outcomes if each.skipped]
+    width = max((len(each.scenario) for each in skipped), default=0)
+    lines = [f"  {x.scenario:<{width}}  {x.summary.partition(': ')[2]}" for x in skipped]
+    return ["These scenarios do not apply:", *lines] if lines else []
+
+
 def conclusion(outcomes: Sequence[Outcome]) -> str:
     """The closing text of `boreal rehearse`: how many scenarios passed, and where the
     reports are.
@@ -119,8 +127,6 @@ def conclusion(outcomes: Sequence[Outcome]) -> str:
     tested = [each for each in outcomes if not each.skipped]
     passed = sum(each.holds is VerdictStatus.PASSED for each in tested)
     sentences = [f"The application recovered in {passed} of {len(tested)} scenarios."]
-    if skipped := [each.scenario for each in outcomes if each.skipped]:
-        sentences.append(f"Nothing was tested in {', '.join(skipped)}.")
     if reports := {str(Path(each.report).parent) for each in outcomes if each.report}:
         sentences.append(f"The reports are in {', '.join(reports)}.")
     return " ".join(sentences)

@@ -61,10 +61,10 @@ def run_scenarios(
         )
         has_run = False
         for number, (name, experiment) in enumerate(experiments.items(), 1):
-            progress.log(f"[{number}/{len(experiments)}] {name}: {experiment.description}")
             try:
                 selection.check(name)
                 check_readers(experiment, deployment)
+                progress.log(f"[{number}/{len(experiments)}] {name}: {experiment.description}")
                 before = api_metrics(deployment.state_dir) if proxy else []
                 command, on_ready = _command_line(context, name), partial(selection.check, name)
                 result = runner.run(
@@ -89,7 +89,8 @@ def run_scenarios(
                 if proxy:
                     pinned = pinning(proxy, before, api_metrics(deployment.state_dir))
                     outcome = replace(outcome, pinning=pinned)
-            progress.status_line(outcome.holds, outcome.summary)
+            if not outcome.skipped:  # those are listed after the results
+                progress.status_line(outcome.holds, outcome.summary)
             yield outcome
 
 

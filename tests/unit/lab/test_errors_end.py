@@ -14,6 +14,7 @@ from lab.checkers.causes import (
     SESSION_STATE_IS_LOST,
     SESSIONS_HANG,
     WRAPPER_MISSES_THE_WRITER,
+    WRITES_ARE_MISCOUNTED,
     WRITES_REACH_A_READER,
 )
 from lab.results.result import Fault, Span, VerdictStatus
@@ -191,17 +192,17 @@ def test_checks_that_succeed_while_the_writes_do_not_fail(seen, cause):
 
 
 @pytest.mark.parametrize(
-    ("seen", "warning"),
+    ("seen", "warning", "cause"),
     [
-        (_seen(stale=2), "refuse a reader when it connects"),
-        (_seen(silent=2, held=1), "allowed time: 1"),
-        (_seen(silent=2, held=1), "does not close an idle one, so also add a check that uses it"),
-        (_seen(commits=lambda at_s: at_s), "committed only 11 transactions"),
+        (_seen(stale=2), "refuse a reader when it connects", WRITES_REACH_A_READER),
+        (_seen(silent=2, held=1), "allowed time: 1", SESSIONS_HANG),
+        (_seen(silent=2, held=1), "so also add a check that uses it", SESSIONS_HANG),
+        (_seen(commits=lambda at_s: at_s), "committed only 11 transactions", WRITES_ARE_MISCOUNTED),
     ],
 )
-def test_what_may_fail_later_gives_a_warning(seen, warning):
-    verdict, _ = _judge(_history(), seen)
-    assert verdict.holds is VerdictStatus.PASSED
+def test_what_may_fail_later_gives_a_warning_and_a_cause(seen, warning, cause):
+    verdict, recovery = _judge(_history(), seen)
+    assert (verdict.holds, recovery.cause) == (VerdictStatus.PASSED, cause)
     (line,) = verdict.evidence
     assert line.startswith("warning: ")
     assert warning in line

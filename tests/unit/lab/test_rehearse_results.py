@@ -9,15 +9,17 @@ from xml.etree import ElementTree
 
 import pytest
 from click.testing import CliRunner
+from rich.console import Console
 
 from lab.application import stored_ids
 from lab.checkers.causes import SESSIONS_HANG, WRITES_ARE_MISCOUNTED
-from lab.rehearse.__main__ import main
+from lab.rehearse.__main__ import _print, main
 from lab.rehearse.results import as_junit, conclusion, outcome_of, with_failed_warnings
 from lab.report import render
 from lab.results.history import Operation, Outcome
 from lab.results.result import Recovery, Result, Verdict, VerdictStatus
 from lab.results.verdicts import application_verdict
+from lab.running.display import Display
 
 PASSED, FAILED, VOID = VerdictStatus
 _OUTPUT = """GET /1 200
@@ -88,12 +90,22 @@ def test_a_scenario_that_tests_nothing_is_no_recovery_and_fails_only_if_it_was_a
     untested = Recovery(is_tested=False)
     skipped = _outcome(_result(VOID, recovery=untested))
     assert (skipped.holds, skipped.is_acceptable) == (VOID, True)
-    assert "1 of 1 scenarios. Nothing was tested" in conclusion(
-        [_outcome(_result(PASSED)), skipped]
-    )
+    assert "1 of 1 scenarios." in conclusion([_outcome(_result(PASSED)), skipped])
     assert not _outcome(_result(VOID, recovery=untested), is_named=True).is_acceptable
     assert not _outcome(_result(VOID, FAILED, recovery=untested)).is_acceptable
     assert not _outcome(_result(VOID)).is_acceptable
+
+
+def test_the_scenarios_that_do_not_apply_are_listed_once_after_the_results(capsys):
+    passed = _outcome(_result(PASSED))
+    skipped = replace(
+        passed, scenario="resume", holds=VOID, summary="does not apply: no pause", skipped=True
+    )
+    _print([skipped, passed], Display(Console()))
+    results, _, rest = capsys.readouterr().out.partition("These scenarios do not apply:\n")
+    assert ("passed" in results, "resume" in results) == (True, False)
+    assert rest.startswith("  resume  no pause\n")
+    assert rest.count("resume") == 1
 
 
 def test_junit_has_a_case_for_each_scenario_whatever_the_application_prints():
