@@ -20,9 +20,9 @@ from boreal.errors import BadUsage, ProcessFailed
 from boreal.local import init_progress
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.init_progress import InitProgress
+from boreal.operations.program_environment import api_variables, overrides
 from boreal.operations.reporter import Reporter
 from boreal.system.environment import for_client
-from boreal_cli.verbs.aws import with_aws_variables
 from boreal_launcher import AS_MODULE
 
 
@@ -64,16 +64,17 @@ def _unfinished(fleet: Path, script: Path, what: str) -> ProcessFailed:
 
 def _run_shell(config: ClusterConfig, script: Path) -> int:
     # A profile, a token or an endpoint of the caller could lead the script to another account.
-    inherited = for_client({}, config.fleet.authority)
-    variables = {name: value for name, value in inherited.items() if not name.startswith("AWS_")}
-    variables = with_aws_variables(variables, config)
-    variables |= {
+    removed = dict.fromkeys(name for name in os.environ if name.startswith("AWS_"))
+    own = {
         "DATABASE_URL": config.dsn,
         "BOREAL_DATA_DIR": str(config.data_dir),
         "PATH": f"{Path(sys.executable).parent}:{os.environ.get('PATH', os.defpath)}",
     }
     command = ["bash", "-e", "-o", "pipefail", str(script)]
-    return subprocess.call(command, env=variables, cwd=script.parent, stdin=subprocess.DEVNULL)
+    authority = config.fleet.authority
+    with overrides(url=config.dsn, authority=authority, api=api_variables(config)) as changes:
+        variables = for_client(removed | changes | own, authority)
+        return subprocess.call(command, env=variables, cwd=script.parent, stdin=subprocess.DEVNULL)
 
 
 def _run_sql(config: ClusterConfig, script: Path) -> int:

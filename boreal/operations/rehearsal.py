@@ -13,8 +13,6 @@ from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import urlsplit
 
-from boreal.engines import POSTGRES
-from boreal.engines.mysql import client_options
 from boreal.errors import BadUsage, NotNow, ProcessFailed
 from boreal.local import init_progress
 from boreal.local.cluster import ClusterConfig, where_option
@@ -26,6 +24,7 @@ from boreal.model.login import Login
 from boreal.model.rehearsal_mark import RehearsalMark
 from boreal.model.replay_lag import check_reader_lag
 from boreal.names import ENDPOINTS, EXEC_CLUSTER_VARIABLE, FIRST
+from boreal.operations import program_environment
 from boreal.operations.application_login import Address, ProxyRoute, own_login
 from boreal.system import environment, libraries, private_ports
 from boreal.system.credential_faults import CredentialFaults
@@ -127,13 +126,14 @@ def start(config: ClusterConfig, rehearsal: Rehearsal) -> PrivateEndpoints:
     )
 
 
+@contextmanager
 def application_environment(
     config: ClusterConfig,
     endpoints: PrivateEndpoints,
     login: Login,
     proxy: ProxyRoute | None = None,
-) -> dict[str, str]:
-    """The whole environment for a program that uses the endpoints, or else the `proxy`."""
+) -> Iterator[dict[str, str]]:
+    """Yield the whole environment for a program that uses the endpoints, or else the `proxy`."""
     writer, reader = _address(endpoints.url), _address(endpoints.reader_url)
     if proxy:
         writer, reader, login = proxy.writer, proxy.reader or reader, proxy.login
@@ -146,9 +146,11 @@ def application_environment(
         "DATABASE_CA_FILE": "" if config.fleet.insecure else str(config.fleet.authority),
         "BOREAL_DATA_DIR": str(config.fleet.directory),
         EXEC_CLUSTER_VARIABLE: config.name,
-        **_client_variables(config.engine, *writer, login),
     }
-    return environment.for_client(variables, config.fleet.authority)
+    authority, api = config.fleet.authority, program_environment.api_variables(config)
+    url = variables["DATABASE_URL"]
+    with program_environment.overrides(url=url, authority=authority, api=api) as overrides:
+        yield environment.for_client(overrides | variables, authority)
 
 
 def mark_of(config: ClusterConfig, endpoints: PrivateEndpoints) -> dict[str, str]:
@@ -250,24 +252,3 @@ def _resolver_variables(config: ClusterConfig, dns_port: int) -> dict[str, str]:
         # A dynamically linked Go program would otherwise ask the machine's resolver itself.
         "GODEBUG": f"{os.environ.get('GODEBUG', '')},netdns=cgo".lstrip(","),
     }
-
-
-def _client_variables(engine: str, host: str, port: int, login: Login) -> dict[str, str]:
-    if engine == POSTGRES:
-        return {
-            "PGHOST": host,
-            "PGPORT": str(port),
-            "PGUSER": login.user,
-            "PGDATABASE": login.database,
-            "PGPASSWORD": login.password,
-        }
-    variables = {
-        "MYSQL_HOST": host,
-        "MYSQL_TCP_PORT": str(port),
-        "MYSQL_USER": login.user,
-        "MYSQL_DATABASE": login.database,
-        "MYSQL_PWD": login.password,
-    }
-    if environment.has_mysql_option_file():
-        variables |= client_options.outranking_files(host, port, login.password, login.user)
-    return variables

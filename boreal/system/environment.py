@@ -8,6 +8,7 @@ of those may lead a connection to another server, or change an answer.
   gRPC channels use no proxy (`NO_GRPC_PROXY`).
 - A client or an application that Boreal starts gets `for_client`, which keeps the settings for the
   display and the session, and the proxy for other hosts than this one.
+- A user's program also gets `boreal.operations.program_environment`, which names the server.
 - AWS's CLI and SDKs lose `COMPETING_AWS_VARIABLES`, and get `aws_overrides`. The endpoint variables
   of services that Boreal lacks, such as AWS_ENDPOINT_URL_S3, still apply.
 - The source of an import is the user's own server, so that connection inherits everything.
@@ -25,6 +26,9 @@ from pathlib import Path
 from typing import Final
 
 from boreal.names import CONTROL, ENVIRONMENT_PREFIX, REPLICATOR, SERVICE_ENDPOINTS, WAREHOUSE
+
+type Overrides = dict[str, str | None]
+"""Changes to an environment. None removes the variable."""
 
 NO_GRPC_PROXY: Final = ("grpc.enable_http_proxy", 0)
 """A channel's option. gRPC would send even loopback connections to $https_proxy."""
@@ -49,26 +53,30 @@ _LIBPQ_DEFAULTS: Final = {
 }
 """The parameters that libpq would otherwise take from a variable, a service or a file."""
 
-_SERVER_CHOICE: Final = frozenset(
+_LIBPQ_SERVER_CHOICE: Final = frozenset(
     {
         *("PGHOST", "PGHOSTADDR", "PGPORT", "PGDATABASE", "PGSERVICE", "PGTARGETSESSIONATTRS"),
         *("PGLOADBALANCEHOSTS", "PGMINPROTOCOLVERSION", "PGMAXPROTOCOLVERSION", "PGUSER"),
         *("PGPASSWORD", "PGCHANNELBINDING", "PGREQUIREAUTH", "PGREQUIREPEER", "PGREQUIRESSL"),
-        *("MYSQL_HOST", "MYSQL_TCP_PORT", "MYSQL_UNIX_PORT", "MYSQL_PWD"),
     }
 )
-"""The variables that say which server a client reaches, and how it logs in."""
+"""The variables that say which server libpq reaches, and how it logs in."""
+_MYSQL_SERVER_CHOICE: Final = (
+    *("MYSQL_HOST", "MYSQL_TCP_PORT", "MYSQL_UNIX_PORT", "MYSQL_PWD", "MARIADB_HOST"),
+    *("MYSQL_HOME", "MARIADB_HOME", "MYSQL_GROUP_SUFFIX", "MYSQL_TEST_LOGIN_FILE"),
+)
+"""The same for the clients of MySQL and MariaDB, and the variables that choose option files."""
 _ENCRYPTION_PREFIXES: Final = ("PGSSL", "PGGSS", "PGKRB")
 _CLIENT_PREFIXES: Final = ("PG", "MYSQL_", "LIBMYSQL_")
 
-_AWS_PROFILES: Final = ("AWS_DEFAULT_PROFILE", "AWS_PROFILE")
+AWS_PROFILES: Final = ("AWS_DEFAULT_PROFILE", "AWS_PROFILE")
 _SAVED_PROFILE: Final = "AWS_PROFILE_FOR_BOREAL_ARCHIVE"
-STORE_PROFILES: Final = (*_AWS_PROFILES, _SAVED_PROFILE)
+STORE_PROFILES: Final = (*AWS_PROFILES, _SAVED_PROFILE)
 """The variables that name the profile for an object store, in order. The last keeps the user's
 choice after `boreal aws-env` has unset the others.
 """
 COMPETING_AWS_VARIABLES: Final = (
-    *_AWS_PROFILES,
+    *AWS_PROFILES,
     *("AWS_SESSION_TOKEN", "AWS_SECURITY_TOKEN", "AWS_CREDENTIAL_EXPIRATION", "AWS_ACCOUNT_ID"),
     *SERVICE_ENDPOINTS,
 )
@@ -110,28 +118,41 @@ def for_process(name: str, store: Mapping[str, str] | None = None) -> dict[str, 
     return environment
 
 
-def for_client(given: Mapping[str, str], authority: Path | None = None) -> dict[str, str]:
+def for_client(given: Mapping[str, str | None], authority: Path | None = None) -> dict[str, str]:
     """The environment for a program that is to reach the server that the `given` variables or its
-    arguments name.
+    arguments name. `authority` is as for `libpq_overrides`.
+    """
+    changes = libpq_overrides(authority) | mysql_overrides() | proxy_exceptions()
+    changed = {**os.environ, **changes, **given}
+    return {name: value for name, value in changed.items() if value is not None}
+
+
+def libpq_overrides(authority: Path | None) -> Overrides:
+    """The changes after which none of the user's settings chooses libpq's server or its login.
 
     libpq verifies every server against the home directory's root certificate, if there is one. The
     fleet's `authority` then takes its place.
     """
-    environment = {
-        name: value
-        for name, value in os.environ.items()
-        if name not in _SERVER_CHOICE and not name.startswith(_ENCRYPTION_PREFIXES)
+    changes: Overrides = {
+        name: None
+        for name in os.environ
+        if name in _LIBPQ_SERVER_CHOICE or name.startswith(_ENCRYPTION_PREFIXES)
     }
-    overrides = {
+    replacements = {
         "root.crt": {"PGSSLROOTCERT": str(authority or _NO_FILE)},
         "root.crl": {"PGSSLCRL": os.devnull},
         "postgresql.crt": {"PGSSLCERTMODE": "disable"},
     }
     # Other drivers read these variables too, and fail for a missing file.
-    for file, variables in overrides.items():
-        if _is_at_home(f".postgresql/{file}"):
-            environment |= variables
-    return environment | proxy_exceptions() | dict(given)
+    for file, variables in replacements.items():
+        if is_at_home(f".postgresql/{file}"):
+            changes |= variables
+    return changes
+
+
+def mysql_overrides() -> Overrides:
+    """The changes after which none of the user's variables chooses a MySQL client's server."""
+    return dict.fromkeys(_MYSQL_SERVER_CHOICE)
 
 
 def proxy_exceptions(*hosts: str) -> dict[str, str]:
@@ -151,7 +172,7 @@ def aws_overrides(*hosts: str) -> dict[str, str]:
     """The variables that AWS's clients need besides Boreal's endpoint and key. `hosts` are reached
     without the user's proxy, as loopback is.
     """
-    profile = next(filter(None, map(os.environ.get, _AWS_PROFILES)), "")
+    profile = next(filter(None, map(os.environ.get, AWS_PROFILES)), "")
     saved = {_SAVED_PROFILE: profile} if profile else {}
     return AWS_SWITCHES | saved | proxy_exceptions(*hosts)
 
@@ -160,7 +181,7 @@ def aws_overrides_script(*hosts: str) -> str:
     """Shell commands that have the effect of `aws_overrides` in whichever shell runs them later."""
     direct = ",".join((*_LOOPBACK, *hosts))
     saving = (
-        f'[ -z "${{{name}-}}" ] || export {_SAVED_PROFILE}="${name}"' for name in _AWS_PROFILES
+        f'[ -z "${{{name}-}}" ] || export {_SAVED_PROFILE}="${name}"' for name in AWS_PROFILES
     )
     lines = (
         *reversed([*saving]),
@@ -172,12 +193,8 @@ def aws_overrides_script(*hosts: str) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-def has_mysql_option_file() -> bool:
-    """Whether the user has an option file, which MySQL's clients would prefer to any variable."""
-    return _is_at_home(".my.cnf") or _is_at_home(".mylogin.cnf")
-
-
-def _is_at_home(name: str) -> bool:
+def is_at_home(name: str) -> bool:
+    """Whether the home directory has a file of that name."""
     # Path's methods raise if the account has no home, or cannot read it.
     return os.path.exists(os.path.expanduser(f"~/{name}"))  # noqa: PTH110, PTH111
 

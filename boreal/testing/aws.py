@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping
 from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Final
@@ -10,9 +11,10 @@ from typing import Final
 from boreal.local import cluster
 from boreal.local.aws import environment
 from boreal.local.cluster import ClusterConfig
-from boreal.names import DATABASES, FIRST, MASTER_USER
+from boreal.names import DATABASES, FIRST, MASTER_USER, SERVICE_ENDPOINTS
 from boreal.operations.aws import serve
-from boreal.system.environment import aws_overrides
+from boreal.operations.program_environment import api_variables, overrides
+from boreal.system.environment import AWS_PROFILES, Overrides
 
 _SECRET: Final = "boreal-testing"  # noqa: S105 - its name
 
@@ -30,6 +32,7 @@ class AwsApi:
     """The ARN of the secret with the master user's name and password."""
     database: str = ""
     """The name of the test's own database, or of the cluster's default one."""
+    _variables: Mapping[str, str] = field(default_factory=dict, repr=False, compare=False)
 
     @property
     def data_api_options(self) -> dict[str, str]:
@@ -52,10 +55,23 @@ class AwsApi:
 
     @property
     def environment(self) -> dict[str, str]:
-        """The variables of `boreal aws-env`, for code that makes its own clients."""
-        return aws_overrides() | environment(
-            self.endpoint_url, self.access_key_id, self.secret_access_key, self.region
-        )
+        """The variables of `boreal aws-env`, for code that makes its own clients.
+
+        Merged into an environment they cannot remove a variable, so they outrank it instead. Only a
+        profile stays, since an empty one is an error. It does not outrank these endpoints.
+        """
+        return {
+            name: value or (self.endpoint_url if name in SERVICE_ENDPOINTS else "")
+            for name, value in overrides_of(self).items()
+            if name not in AWS_PROFILES
+        }
+
+
+def overrides_of(api: AwsApi) -> Overrides:
+    """The changes to this process's environment after which AWS's clients reach `api`."""
+    own = environment(api.endpoint_url, api.access_key_id, api.secret_access_key, api.region)
+    with overrides(api=api._variables or own) as changes:  # noqa: SLF001
+        return changes
 
 
 def start_api(config: ClusterConfig, secret_name: str = _SECRET) -> AwsApi:
@@ -86,6 +102,7 @@ def start_api(config: ClusterConfig, secret_name: str = _SECRET) -> AwsApi:
         cluster_arn=described["DBClusterArn"],
         secret_arn=secret["ARN"],
         database=DATABASES[config.engine],
+        _variables=api_variables(config),
     )
 
 

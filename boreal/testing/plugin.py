@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Generator, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import pytest
 
 from boreal.errors import BadUsage
-from boreal.system.environment import COMPETING_AWS_VARIABLES
+from boreal.system.environment import Overrides
 from boreal.testing.workspace import Workspace
 
 if TYPE_CHECKING:
@@ -81,6 +82,24 @@ def _run(config: pytest.Config) -> Run:
     return config.stash[_RUN]
 
 
+def _apply(overrides: Overrides, patch: pytest.MonkeyPatch) -> None:
+    for name, value in overrides.items():
+        if value is None:
+            patch.delenv(name, raising=False)
+        else:
+            patch.setenv(name, value)
+
+
+@contextmanager
+def _clients_of(dsn: str, run: Run, patch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Lead the engine's clients to `dsn`, whatever the shell has set, until `patch` is undone."""
+    from boreal.operations.program_environment import overrides
+
+    with overrides(url=dsn, authority=run.authority) as changes:
+        _apply(changes, patch)
+        yield
+
+
 @pytest.fixture(scope="session")
 def boreal_prepare() -> Prepare:
     """The fixture to override: it returns a function that fills the template database, given its
@@ -90,14 +109,22 @@ def boreal_prepare() -> Prepare:
 
 
 @pytest.fixture
-def boreal_database(pytestconfig: pytest.Config, boreal_prepare: Prepare) -> Iterator[str]:
+def boreal_database(
+    pytestconfig: pytest.Config, boreal_prepare: Prepare, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[str]:
     """The connection string of this test's own database, a copy of the template database that
     `boreal_prepare` fills.
     """
     key = pytestconfig.stash.get(_TEMPLATE_KEYS, {}).get(id(boreal_prepare))
     if key is None or not callable(boreal_prepare):
         raise BadUsage("boreal_prepare must be a fixture that returns a function of a DSN")
-    with _run(pytestconfig).database(boreal_prepare, key) as dsn:
+    run = _run(pytestconfig)
+
+    def prepare(dsn: str) -> object:
+        with pytest.MonkeyPatch.context() as patch, _clients_of(dsn, run, patch):
+            return boreal_prepare(dsn)
+
+    with run.database(prepare, key) as dsn, _clients_of(dsn, run, monkeypatch):
         yield dsn
 
 
@@ -108,23 +135,24 @@ def boreal_aws(
     """The Data API's endpoint, keys and ARNs for `boreal_database`. It also sets AWS's environment
     variables for the test.
     """
+    from boreal.testing.aws import overrides_of
+
     aws = _run(pytestconfig).aws(boreal_database)
-    for name, value in aws.environment.items():
-        monkeypatch.setenv(name, value)
-    for name in COMPETING_AWS_VARIABLES:
-        monkeypatch.delenv(name, raising=False)
+    _apply(overrides_of(aws), monkeypatch)
     return aws
 
 
 @pytest.fixture
-def boreal_dsn(pytestconfig: pytest.Config) -> Iterator[str]:
+def boreal_dsn(pytestconfig: pytest.Config, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     """The connection string of a clone of the cluster, for this test."""
-    with _run(pytestconfig).clone() as dsn:
+    run = _run(pytestconfig)
+    with run.clone() as dsn, _clients_of(dsn, run, monkeypatch):
         yield dsn
 
 
 @pytest.fixture(scope="session")
 def boreal_session_dsn(pytestconfig: pytest.Config) -> Iterator[str]:
     """The connection string of a clone of the cluster, for all tests of this process."""
-    with _run(pytestconfig).clone() as dsn:
+    run = _run(pytestconfig)
+    with run.clone() as dsn, pytest.MonkeyPatch.context() as patch, _clients_of(dsn, run, patch):
         yield dsn

@@ -14,6 +14,7 @@ import warnings
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
+from functools import cached_property
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
@@ -80,6 +81,11 @@ class Run:
         """
         for server in self._servers.values():
             server.databases.close()
+
+    @cached_property
+    def authority(self) -> Path:
+        """The certificate of the authority of the tests' fleet."""
+        return cluster.load(self._fleet().absolute()).fleet.authority
 
     @contextmanager
     def clone(self) -> Iterator[str]:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-from collections.abc import Mapping
 from pathlib import Path
 
 import click
@@ -13,9 +11,6 @@ from boreal.model.regions import DEFAULT_REGION, check_region
 from boreal.system import environment
 from boreal.system.files import write_atomic
 from boreal_cli.common import data_dir_option
-
-_UNSET = f"unset {' '.join(environment.COMPETING_AWS_VARIABLES)};\n"
-"""The semicolon ends the command in `eval $(boreal aws-env)`, which joins the lines."""
 
 
 @click.command("aws-env")
@@ -52,6 +47,7 @@ def aws_env(data_dir: Path, like_aurora: bool | None, others: str | None) -> Non
     from boreal.operations.aws import serve
     from boreal.operations.clusters import check_running
     from boreal.operations.like_aurora import set_for_new_clusters
+    from boreal.operations.program_environment import api_variables, overrides
 
     others = others and aws.check_others(others)
     config = cluster.load(data_dir)
@@ -64,30 +60,16 @@ def aws_env(data_dir: Path, like_aurora: bool | None, others: str | None) -> Non
             aws.set_others(each.fleet.directory, others)
     if not locales.encoding_of(locales.AURORA):  # as a comment, which is harmless in an `eval`
         click.echo(f"# warning: in clusters of the AWS API, {locales.FALLBACK}", err=True)
-    click.echo(_UNSET + aws.exports(_aws_variables(config)), nl=False)
+    with overrides(api=api_variables(config)) as changes:
+        click.echo(_commands(changes), nl=False)
 
 
-def _aws_variables(config: cluster.ClusterConfig) -> dict[str, str]:
-    """The variables that point AWS's tools at the fleet's AWS API. It is started if necessary."""
-    from boreal.operations.aws import serve
-
-    variables = serve(config).environment(config.fleet.region)
-    if emulator := aws.others(config.fleet.directory):
-        variables = aws.beside(variables, emulator)
-    rules = aws_cli_rules.write(config.fleet.directory / aws.NAME, variables)
-    users = os.environ.get("AWS_DATA_PATH", "").split(os.pathsep)
-    paths = dict.fromkeys(filter(None, (str(rules), str(aws_cli_rules.REFUSING), *users)))
-    variables["AWS_DATA_PATH"] = os.pathsep.join(paths)
-    return variables | environment.aws_overrides(*aws_cli_rules.DOMAINS)
-
-
-def with_aws_variables(
-    inherited: Mapping[str, str], config: cluster.ClusterConfig
-) -> dict[str, str]:
-    """Change a program's environment as `boreal aws-env` changes a shell's."""
-    competing = environment.COMPETING_AWS_VARIABLES
-    kept = {name: value for name, value in inherited.items() if name not in competing}
-    return kept | _aws_variables(config)
+def _commands(changes: environment.Overrides) -> str:
+    """Format the changes to an environment as commands for a shell."""
+    removed = " ".join(name for name, value in changes.items() if value is None)
+    given = {name: value for name, value in changes.items() if value is not None}
+    # The semicolon ends the command in `eval $(boreal aws-env)`, which joins the lines.
+    return f"unset {removed};\n{aws.exports(given)}"
 
 
 @click.command("aws-keys")
@@ -125,5 +107,6 @@ def aws_keys(directory: Path, url: str, authority: Path, region: str) -> None:
     variables = aws.environment(url, *aws.first_key(keys), check_region(region))
     variables["AWS_CA_BUNDLE"] = str(authority.absolute())
     variables["AWS_DATA_PATH"] = str(aws_cli_rules.write(directory, variables))
-    overrides = environment.aws_overrides_script(*aws_cli_rules.DOMAINS)
-    write_atomic(directory / "aws.env", overrides + _UNSET + aws.exports(variables))
+    script = environment.aws_overrides_script(*aws_cli_rules.DOMAINS)
+    script += _commands({**dict.fromkeys(environment.COMPETING_AWS_VARIABLES), **variables})
+    write_atomic(directory / "aws.env", script)

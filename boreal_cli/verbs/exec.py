@@ -20,7 +20,6 @@ from boreal.operations import current
 from boreal.operations.new_cluster import NewCluster
 from boreal_cli.common import cluster_option
 from boreal_cli.rehearsal_options import silent_option, stale_dns_option
-from boreal_cli.verbs.aws import with_aws_variables
 
 _ELF_HEADERS_BYTES: Final = 4096
 
@@ -145,8 +144,7 @@ def exec_(
     endpoints = context.with_resource(private_endpoints(config, rehearsal))
     login = login_of(config, lambda text: click.echo(f"note: {text}", err=True))
     route = proxy_route(config, proxy, login) if proxy else None
-    variables = application_environment(config, endpoints, login, route)
-    variables = with_aws_variables(variables, current.load(config.fleet.directory))
+    variables = context.with_resource(application_environment(config, endpoints, login, route))
     if not no_redirect:
         variables |= mark_of(config, endpoints)
     elif variables.get(MARK_VARIABLE, "").startswith("boreal."):  # of an outer `boreal exec`

@@ -30,7 +30,10 @@ class ProcessGroup:
     """
 
     def __init__(
-        self, command: Sequence[str], output: IO[bytes], variables: Mapping[str, str] | None = None
+        self,
+        command: Sequence[str],
+        output: IO[bytes],
+        variables: Mapping[str, str | None] | None = None,
     ) -> None:
         """Start the command, with further environment `variables`. Raises OSError.
 

@@ -52,6 +52,8 @@ class Command(Workload):
     """
     state_dir: Path | None = None
     """The directory of the cluster whose secrets are hidden in errors. The runner sets it."""
+    overrides: Mapping[str, str | None] = MappingProxyType({})
+    """The changes to the environment that lead clients to the cluster. The runner sets them."""
 
     def __init__(self, *, name: str, options: Mapping[str, object], seed: int) -> None:
         super().__init__(name=name, options=options, seed=seed)
@@ -103,7 +105,8 @@ class Command(Workload):
             time.sleep(_VERIFY_PAUSE_S)
 
     def _error_of(self, command: str, timeout_s: float, given: Mapping[str, str]) -> str:
-        variables = {**given, URL_VARIABLE: self.dsn()}
+        dsn = self.dsn()
+        variables = {**self.overrides, **given, URL_VARIABLE: dsn}
         with (
             tempfile.TemporaryFile() as output,
             ProcessGroup((*SHELL, command), output, variables) as group,
@@ -114,7 +117,7 @@ class Command(Workload):
                 return f"no answer in {timeout_s:g} s"
             if not code:
                 return ""
-            redactor = Redactor(dsn=variables[URL_VARIABLE], state_dir=self.state_dir)
+            redactor = Redactor(dsn=dsn, state_dir=self.state_dir)
             printed = " ".join(tail(output, redactor, _ERROR_BYTES).split())
         return ": ".join(filter(None, (describe_exit(code), printed)))
 

@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from boreal.testing.aws import start_api
 from tests.support import aws_recorder
 from tests.support.aws_account import Account
 from tests.support.name_sandbox import opened_sandbox
@@ -122,6 +123,17 @@ def test_the_cli_reaches_boreal_with_its_key(way, environment_after, call, api):
     assert variables["AWS_PROFILE_FOR_BOREAL_ARCHIVE"] == "work"
     assert variables["AWS_ENDPOINT_URL_S3"] == ELSEWHERE
     assert "intranet.test" in variables["no_proxy"].split(",")
+
+
+def test_the_variables_of_boreal_testing_outrank_a_shell(cluster, environment_after, call, api):
+    shell, aws = environment_after("env -0"), start_api(cluster.config)
+    with pytest.MonkeyPatch.context() as patch:
+        for name, value in shell.items():
+            patch.setenv(name, value)
+        variables = shell | aws.environment
+    signers, output = call(variables, *IN_US_EAST_1)
+    assert signers == [[api["AWS_ACCESS_KEY_ID"], None]], output
+    assert variables["AWS_ENDPOINT_URL_RDS"] == aws.endpoint_url
 
 
 def test_no_fixed_host_of_the_cli_is_called(environment_after, call):

@@ -20,7 +20,9 @@ from boreal.operations.aws import environment
 from boreal.testing.postgres import PostgresTemplate
 from boreal.testing.requirements import Requirements
 from boreal.testing.run import Run
+from boreal.testing.template import TEMPLATE
 from boreal.testing.workspace import Workspace
+from boreal.urls import with_database
 from tests.e2e.clones import names
 from tests.support.waiting import TIMEOUT_S, until
 
@@ -86,7 +88,7 @@ def test_has_icu_and_auroras_order(boreal_database):
 """
 
 LIKE_AURORA = """
-import boto3, pytest
+import os, boto3, psycopg, pytest
 
 def test_has_auroras_mode_order_and_data_api(boreal_aws):
     data, target = boto3.client("rds-data"), boreal_aws.data_api_options
@@ -95,6 +97,16 @@ def test_has_auroras_mode_order_and_data_api(boreal_aws):
     text = [{"name": "id", "value": {"stringValue": "1"}}]
     with pytest.raises(data.exceptions.DatabaseErrorException, match="operator does not exist"):
         data.execute_statement(sql="select from orders where id = :id", parameters=text, **target)
+
+def test_the_shell_leads_no_client_elsewhere(boreal_aws, boreal_database):
+    assert "AWS_ENDPOINT_URL_RDS_DATA" not in os.environ
+    assert "aws-cli-rules" in os.environ["AWS_DATA_PATH"]
+    for dsn in (boreal_database, ""):
+        with psycopg.connect(dsn) as connection:
+            assert connection.info.dbname == boreal_aws.database
+
+def test_the_shell_is_back_afterwards():
+    assert os.environ["PGHOSTADDR"] == "no address"
 """
 
 
@@ -106,14 +118,14 @@ def temporary():
         yield Path(directory)
 
 
-def run_pytest(project, temporary, tests, *options):
+def run_pytest(project, temporary, tests, *options, **variables):
     (project / "conftest.py").write_text(CONFTEST)
     (project / "test_user.py").write_text(tests)
     environment = {k: v for k, v in os.environ.items() if k != "BOREAL_DATA_DIR"}
     return subprocess.run(
         [sys.executable, "-m", "pytest", "-q", f"--basetemp={project / 'tmp'}", *options],
         cwd=project,
-        env={**environment, "TMPDIR": str(temporary)},
+        env={**environment, **variables, "TMPDIR": str(temporary)},
         capture_output=True,
         text=True,
         check=False,
@@ -158,8 +170,13 @@ def test_a_throwaway_fleet_has_the_chosen_version_and_locale(tmp_path, temporary
 
 
 def test_a_throwaway_fleet_and_its_aws_api_are_like_aurora(tmp_path, temporary):
-    run = run_pytest(tmp_path, temporary, LIKE_AURORA)
-    assert "1 passed" in run.stdout, run.stdout + run.stderr
+    shell = {
+        "PGHOSTADDR": "no address",
+        "PGSSLMODE": "disable",
+        "AWS_ENDPOINT_URL_RDS_DATA": "no URL",
+    }
+    run = run_pytest(tmp_path, temporary, LIKE_AURORA, **shell)
+    assert "3 passed" in run.stdout, run.stdout + run.stderr
 
 
 def test_a_cluster_is_used_only_if_it_has_the_required_version_and_locale(cluster):
@@ -206,6 +223,45 @@ def test_databases_made_and_dropped_in_the_background_leave_tests_isolated(clust
         with pytest.warns(RuntimeWarning, match="replaces its server"), database() as dsn:
             assert execute(dsn, "table t") == []
     assert names(cluster) == ["main"]
+
+
+PROPERTIES = """
+    select datdba, datconnlimit, shobj_description(oid, 'pg_database'),
+        array(select unnest(datacl)::text order by 1),
+        array(select (setrole, setconfig)::text from pg_db_role_setting
+            where setdatabase = d.oid order by 1)
+    from pg_database d where datname = '{}'"""
+MIGRATION = f"""
+    create role "Sh%op"; create role clerk; grant "Sh%op" to current_user;
+    create sequence numbers; select nextval('numbers');
+    create text search configuration own (copy = english);
+    alter database {TEMPLATE} owner to "Sh%op";
+    alter database {TEMPLATE} connection limit 7;
+    comment on database {TEMPLATE} is 'it''s 100%';
+    revoke connect on database {TEMPLATE} from public;
+    grant connect on database {TEMPLATE} to clerk with grant option;
+    alter database {TEMPLATE} set timezone = 'Asia/Tokyo';
+    alter database {TEMPLATE} set datestyle = iso, dmy;
+    alter database {TEMPLATE} set search_path = "$user", "A, ""b""\", public;
+    alter database {TEMPLATE} set default_text_search_config = 'public.own';
+    alter database {TEMPLATE} set default_transaction_read_only = on;
+    alter role clerk in database {TEMPLATE} set search_path = '';
+    alter role clerk in database {TEMPLATE} set work_mem = '7MB'"""
+
+
+def test_a_copy_has_the_templates_owner_privileges_comment_and_settings(cluster):
+    with closing(PostgresTemplate(cluster.dsn)) as template:
+        template.create()
+        with psycopg.connect(with_database(cluster.dsn, TEMPLATE)) as session:
+            session.execute(MIGRATION)
+        template.finish()
+        template.copy("mine")
+        original, copy = (cluster.query(PROPERTIES.format(x)) for x in (TEMPLATE, "mine"))
+        assert template.isolate("mine")
+        assert template.drop("mine")
+        assert template.drop(TEMPLATE)
+    cluster.query('drop role "Sh%op", clerk')
+    assert copy == original
 
 
 def test_a_drop_ends_only_a_session_that_has_locked_the_database(cluster):
