@@ -1,4 +1,4 @@
-"""The SQL that reads a server's counts of its clients' commits and refused writes.
+"""The SQL that reads a server's counts of its clients' commits, refused writes and reads.
 
 PostgreSQL's extension keeps them (`cutover.c`, `refusals.c`), and so does MySQL's plugin
 (`write_counters.c`). They are the evidence for the verdicts of the lab and of `boreal.testing`.
@@ -16,6 +16,10 @@ _QUERIES: Final = {
     POSTGRES: f"""values ('{_NAMES[0]}', current_setting('boreal.client_commits')),
         ('{_NAMES[1]}', current_setting('boreal.client_refusals'))""",
     MYSQL: f"show global status where variable_name in {_NAMES}",
+}
+_READS: Final = {
+    POSTGRES: "select 'reads', current_setting('boreal.client_reads')",
+    MYSQL: "show global status like 'Boreal_client_reads'",
 }
 _ROWS: Final = {
     POSTGRES: "select 'rows', sum(tup_inserted + tup_updated) from pg_stat_database",
@@ -35,6 +39,12 @@ def read_write_counters(
     values = {row[0]: row[1] for row in rows_of(_QUERIES[engine])}
     commits, refusals = (int(values[name]) for name in _NAMES)
     return commits, refusals
+
+
+def read_table_reads(engine: str, rows_of: Callable[[str], Iterable[Sequence[Any]]]) -> int:
+    """Read how often clients have read users' tables on one server while it was a reader."""
+    ((_, count),) = rows_of(_READS[engine])
+    return int(count)
 
 
 def read_written_rows(engine: str, rows_of: Callable[[str], Iterable[Sequence[Any]]]) -> int:

@@ -10,7 +10,7 @@ from typing import Final
 from boreal.client.capacity import RESUME_S
 from lab.checkers.causes import GIVES_UP_ON_A_RESUME, POOL_PREVENTS_THE_PAUSE, READS_ARE_STALE
 from lab.results.history import Operation, Outcome
-from lab.results.result import Recovery, Span, Verdict, VerdictStatus
+from lab.results.result import Recovery, Verdict, VerdictStatus
 
 LAG_IS_TOLERATED: Final = "lag-is-tolerated"
 FIRST_REQUEST_IS_SERVED: Final = "first-request-is-served"
@@ -21,6 +21,16 @@ _SLOW_RESUME_S: Final = RESUME_S + 5
 """An application that has waited this long is not to blame for a cluster that is still starting."""
 
 _Finding = tuple[Verdict, Recovery | None]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Lag:
+    """What the fault `lag` has seen."""
+
+    began_s: float
+    ended_s: float
+    reads: int
+    """How often clients read a table on a reader meanwhile."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,7 +46,7 @@ class Pause:
 
 
 def judge(
-    checks: Sequence[Operation], lags: Sequence[Span], pauses: Sequence[Pause]
+    checks: Sequence[Operation], lags: Sequence[Lag], pauses: Sequence[Pause]
 ) -> tuple[dict[str, Verdict], Recovery | None]:
     """Return the verdicts on these events, if there are checks, and the cause of a bad one."""
     found = list(_findings(checks, lags, pauses)) if checks else []
@@ -45,7 +55,7 @@ def judge(
 
 
 def _findings(
-    checks: Sequence[Operation], lags: Sequence[Span], pauses: Sequence[Pause]
+    checks: Sequence[Operation], lags: Sequence[Lag], pauses: Sequence[Pause]
 ) -> Iterator[_Finding]:
     if lags:
         yield _judge_lags(checks, lags)
@@ -53,7 +63,7 @@ def _findings(
         yield _judge_pauses(pauses)
 
 
-def _judge_lags(checks: Sequence[Operation], lags: Sequence[Span]) -> _Finding:
+def _judge_lags(checks: Sequence[Operation], lags: Sequence[Lag]) -> _Finding:
     def verdict(holds: VerdictStatus, summary: str, evidence: tuple[str, ...] = ()) -> Verdict:
         return Verdict(
             expectation=LAG_IS_TOLERATED, holds=holds, summary=summary, evidence=evidence
@@ -68,6 +78,12 @@ def _judge_lags(checks: Sequence[Operation], lags: Sequence[Span]) -> _Finding:
         return verdict(
             VerdictStatus.VOID, f"{min(missing)} never ran while the readers lagged"
         ), None
+    if not any(lag.reads for lag in lags):
+        summary = (
+            "no query read a table on a reader while the readers lagged; add a check that has the "
+            "application read there, and that fails when it misses its own write"
+        )
+        return verdict(VerdictStatus.VOID, summary), None
     summary = f"none of {len(during)} checks failed while the readers lagged"
     return verdict(VerdictStatus.PASSED, summary), None
 

@@ -7,19 +7,21 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 
 from boreal.client.capacity import RESUME_S
 from boreal.client.reader_lag import lagging
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout, stretched_s
+from boreal.engines.write_counters import read_table_reads
 from boreal.errors import BorealError, Internal
 from boreal.names import FIRST
 from boreal.operations.pausing import IDLE_WITHIN_S, pause_if_idle
+from boreal.recovery.sampler import Instances
 from boreal.rpc.generated.catalog_pb2 import ClusterState
-from lab.checkers.routine_events import ENOUGH_CHECKS, Pause, judge
+from lab.checkers.routine_events import ENOUGH_CHECKS, Lag, Pause, judge
 from lab.deployments.deployment import Deployment
 from lab.deployments.local import LocalDeployment
-from lab.results.result import Fault, Recovery, Span, Verdict
+from lab.results.result import Fault, Recovery, Verdict
 from lab.spec.faults_spec import Action, FaultKind
 from lab.workloads.group import WorkloadGroup
 
@@ -34,6 +36,7 @@ class RoutineEvents:
     def __init__(
         self,
         deployment: Deployment,
+        instances: Instances,
         loads: WorkloadGroup,
         unobserved: Callable[[], AbstractContextManager[None]],
         clock: Callable[[], float],
@@ -41,8 +44,8 @@ class RoutineEvents:
     ) -> None:
         """`unobserved` returns a context in which the lab itself has no session."""
         self._deployment, self._loads, self._unobserved = deployment, loads, unobserved
-        self._clock, self._log = clock, log
-        self._lags: list[Span] = []
+        self._instances, self._clock, self._log = instances, clock, log
+        self._lags: list[Lag] = []
         self._pauses: list[Pause] = []
 
     def execute(self, action: Action, over: threading.Event) -> Fault:
@@ -70,14 +73,25 @@ class RoutineEvents:
     def _lag(self, cluster: LocalDeployment, action: Action, over: threading.Event) -> None:
         name = cluster.config.name or FIRST
         with cluster.entered(lambda x: lagging(x.catalog, x.open_channel, name, action.by_s)):
-            began_s = self._clock()
+            before, began_s = self._reads(), self._clock()
             self._log(f"readers stay {action.by_s:g} s behind")
             over.wait(action.for_s)
             timeout = LoadAwareTimeout(_CHECKS_TIMEOUT_S)
             while not (self._has_enough_checks(began_s) or timeout.is_over() or over.wait(_POLL_S)):
                 pass
-            self._lags.append(Span(title=str(action), began_s=began_s, ended_s=self._clock()))
+            ended_s, after = self._clock(), self._reads()
+            reads = sum(max(count - before.get(name, count), 0) for name, count in after.items())
+            self._lags.append(Lag(began_s=began_s, ended_s=ended_s, reads=reads))
         self._log(f"  ended: {action}")
+
+    def _reads(self) -> dict[str, int]:
+        """The clients' reads of tables so far, by the names of the instances that answer."""
+        instances, counts = self._instances, {}
+        for name, dsn in instances.dsns().items():
+            # Another fault of the experiment may have hit it.
+            with suppress(*instances.errors), instances.connect(dsn) as rows_of:
+                counts[name] = read_table_reads(instances.engine, rows_of)
+        return counts
 
     def _has_enough_checks(self, since_s: float) -> bool:
         names = [x.workload for x in self._loads.commands_so_far()[0] if x.asked_s >= since_s]

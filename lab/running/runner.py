@@ -14,7 +14,10 @@ from functools import partial
 
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BadUsage, BorealError, ProcessFailed
+from boreal.local import cluster
 from boreal.names import ENGINE_TITLES
+from boreal.operations import program_environment
+from boreal.system.environment import Overrides
 from lab.application import stored_ids
 from lab.application.execution import Application, started
 from lab.checkers import EXPECTATIONS, errors_end, lost_processes
@@ -91,16 +94,23 @@ def run(
     if why := unsupported(experiment, engine_of(deployment.dsn())):
         raise BadUsage(why)
     if not experiment.application:
-        return _run(experiment, seed, deployment, display, command, None)
+        return _run(experiment, seed, deployment, display, command, None, {})
     checks = [
         each for load in experiment.loads if isinstance(each := workload(load, seed), Command)
     ]
     dsn = deployment.dsn()
-    for check in checks:
-        check.dsn, check.state_dir = lambda: dsn, deployment.state_dir
+    config = cluster.load(deployment.state_dir)  # an application needs a local cluster
+    api = program_environment.api_variables(config)
     recovery_watch.instances_of(deployment).record_locks()
     start = partial(started, experiment.application, deployment.state_dir, checks, display.log)
-    with ExitStack() as stack:
+    with (
+        program_environment.overrides(
+            url=dsn, authority=config.fleet.authority, api=api
+        ) as changes,
+        ExitStack() as stack,
+    ):
+        for check in checks:
+            check.dsn, check.state_dir, check.overrides = lambda: dsn, config.data_dir, changes
         with display.waiting("starting the application ..."):
             application = stack.enter_context(start())
         on_ready(application)
@@ -110,7 +120,7 @@ def run(
             with display.waiting("it survives the close of idle sessions; starting it again ..."):
                 application = stack.enter_context(start())
         stack.enter_context(sampled(application.processes.take_snapshot, time.monotonic))
-        result = _run(experiment, seed, deployment, display, command, application)
+        result = _run(experiment, seed, deployment, display, command, application, changes)
         stale = errors_end.stale_spans(result.roles, experiment.application.stale_dns_s)
         return replace(result, stale_endpoint=tuple(stale), application_output=application.output())
 
@@ -122,6 +132,7 @@ def _run(
     display: Display,
     command: str,
     application: Application | None,
+    overrides: Overrides,
 ) -> Result:
     def lacking() -> str:
         return unhealthy(deployment.status())
@@ -132,11 +143,10 @@ def _run(
     def clock() -> float:
         return time.monotonic() - began
 
-    dsn, crashed_before = deployment.dsn(), deployment.crashes()
-    recovery = None
+    dsn, crashed_before, recovery = deployment.dsn(), deployment.crashes(), None
     loads = WorkloadGroup(experiment, seed, lambda _: dsn, deployment.instance_dsns, clock)
     for check in loads.commands:
-        check.state_dir = deployment.state_dir
+        check.state_dir, check.overrides = deployment.state_dir, overrides
     if loads.workloads:
         with display.waiting("creating the tables ..."):
             loads.prepare()  # before the clock starts, or a fault could come before the load
@@ -147,7 +157,9 @@ def _run(
     log = partial(_log, display, clock)
     planned = Changes(experiment, deployment, application, clock, log)
     sampler = recovery_watch.sampler_of(application, deployment, clock)
-    routine = RoutineEvents(deployment, loads, sampler.suspended, clock, log)
+    routine = RoutineEvents(
+        deployment, recovery_watch.instances_of(deployment), loads, sampler.suspended, clock, log
+    )
     injector = Injector(deployment, clock, over, log, planned.execute, routine)
     with (
         sampled(_InstanceSampler(deployment, display, clock), clock) as changes,

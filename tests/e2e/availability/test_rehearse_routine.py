@@ -52,6 +52,7 @@ def _rehearse(fleet, directory, scenario, kind):
 def test_verdict_of_a_lagging_reader(fleet, tmp_path):
     assert _rehearse(fleet, tmp_path, "lagging-reader", "stale") == ("failed", "reads are stale")
     assert _rehearse(fleet, tmp_path, "lagging-reader", "careful") == ("passed", None)
+    assert _rehearse(fleet, tmp_path, "lagging-reader", "unread") == ("void", None)
 
 
 def test_verdict_of_a_resume(fleet, tmp_path):

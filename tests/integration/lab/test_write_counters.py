@@ -1,4 +1,4 @@
-"""Goal: a server counts exactly its clients' commits that wrote, and their refused writes.
+"""Goal: a server counts exactly its clients' commits that wrote, refused writes and reads.
 
 Method: one server of each engine with Boreal's extension or plugin, as a writer and as a reader.
 """
@@ -13,7 +13,8 @@ import pymysql
 import pytest
 
 from boreal.engines import MYSQL, POSTGRES
-from boreal.engines.write_counters import read_write_counters
+from boreal.engines.session_state import read_session_state
+from boreal.engines.write_counters import read_table_reads, read_write_counters
 from boreal.recovery.evidence import Symptoms
 from boreal.recovery.sampler import Sampler
 from boreal.testing.instance_sessions import instances_of
@@ -72,9 +73,20 @@ def _check_writer(session):
     assert _counted(session, "begin; insert into t values (5); rollback") == NOTHING
     assert _counted(session, "insert into t values (6), (1)", fails=True) == NOTHING
     assert _counted(session, "start transaction read only; delete from t", fails=True) == REFUSAL
+    assert _reads(session) == 0
+
+
+def _reads(session):
+    return read_table_reads(session.ENGINE, session.run)
 
 
 def _check_reader(session):
+    before = _reads(session)
+    session.run("select 1; select table_name from information_schema.tables")
+    read_session_state(session.ENGINE, session.run, ())
+    assert _reads(session) == before
+    session.run("select * from t where n = 0")
+    assert _reads(session) == before + 1
     for write in (
         "insert into t values (7)",
         "create table u (n int)",

@@ -2,11 +2,13 @@
 
     python routine_server.py PORT KIND
 
-It stores the id in each request's path, and reads it back. It connects to both endpoints.
+It stores the id in each request's path, and reads it back. It also counts the orders at the
+reader endpoint.
 
 | kind | what it does |
 |---|---|
 | `careful` | connects for each request with a timeout of 90 s, and reads back at the writer |
+| `unread` | as `careful`, and sends no query to the reader |
 | `stale` | reads back at the reader, after the time that readers usually need |
 | `impatient` | as `careful`, with a timeout of 10 s |
 | `pooled` | as `careful`, and keeps one idle session |
@@ -33,6 +35,8 @@ def _order(kind, number):
         _connected("DATABASE_READER_URL", kind) as reader,
     ):
         writer.run(f"insert into orders values ({number})")
+        if kind != "unread":
+            reader.run("select count(*) from orders")
         if kind == "stale":
             time.sleep(_USUAL_LAG_S)
         return (reader if kind == "stale" else writer).run(

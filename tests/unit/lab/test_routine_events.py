@@ -8,12 +8,11 @@ import pytest
 from boreal.errors import BadUsage
 from lab import builtin_experiments
 from lab.checkers import causes
-from lab.checkers.routine_events import Pause, judge
+from lab.checkers.routine_events import Lag, Pause, judge
 from lab.deployments import container_needs
 from lab.results.history import Operation, Outcome
-from lab.results.result import Span
 
-_LAG = Span(title="lag readers", began_s=2, ended_s=5)
+_LAG = Lag(began_s=2, ended_s=5, reads=1)
 
 
 def _check(asked_s, took_s=0.1, error=""):
@@ -44,6 +43,10 @@ def _judged(checks, lags=(), pauses=()):
 )
 def test_only_the_checks_under_a_lag_count(checks, expected):
     assert _judged(checks, lags=[_LAG]) == expected
+
+
+def test_a_lag_that_no_query_has_met_proves_nothing():
+    assert _judged([_check(3)], lags=[Lag(began_s=2, ended_s=5, reads=0)]) == ("void", None)
 
 
 @pytest.mark.parametrize(

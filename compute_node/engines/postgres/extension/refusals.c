@@ -1,21 +1,28 @@
 /*
- * boreal.client_refusals: how many statements of clients have failed because they may not write.
+ * The counters from which the lab learns what an application has done on a reader.
  *
- * The lab reads it, to notice an application that hides those errors. They are counted as they are
- * sent, because emit_log_hook misses them under a high log_min_messages.
+ * boreal.client_refusals: how many statements of clients have failed because they may not write. An
+ * application may hide those errors. They are counted as they are sent, because emit_log_hook
+ * misses them under a high log_min_messages. On the same way, PostgreSQL's own refusal of logical
+ * decoding gets a hint.
  *
- * On the same way, PostgreSQL's own refusal of logical decoding gets a hint.
+ * boreal.client_reads: how many statements of clients have read a user's table on a standby.
+ * PostgreSQL's statistics have that late, and never for a session that stays in one transaction.
  */
 #include "extension.h"
 
 #include <sys/mman.h>
 
+#include "access/transam.h"
 #include "access/xlog.h"
+#include "executor/executor.h"
 #include "libpq/libpq.h"
 #include "port/atomics.h"
 #include "utils/guc.h"
+#include "utils/memutils.h"
 
-static pg_atomic_uint64 *client_refusals; /* shared; it lasts as long as the postmaster */
+static pg_atomic_uint64 *client_refusals, *client_reads;
+static ExecutorCheckPerms_hook_type refusals_next_check;
 static const PQcommMethods *refusals_next_methods;
 
 /* Whether an ErrorResponse has that field. Each is a code and a string, and a zero ends them. */
@@ -75,26 +82,65 @@ refusals_put_message(char type, const char *body, size_t length)
 					   : refusals_next_methods->putmessage(type, body, length);
 }
 
+static bool
+has_users_table(List *permissions)
+{
+	ListCell *cell;
+
+	foreach(cell, permissions)
+		if (lfirst_node(RTEPermissionInfo, cell)->relid >= FirstNormalObjectId)
+			return true;
+	return false;
+}
+
+/* Unlike the executor's other hooks, this one also sees COPY. */
+static bool
+count_client_read(List *tables, List *permissions, bool reports)
+{
+	if (RecoveryInProgress() && !is_agent_session() && has_users_table(permissions))
+		pg_atomic_fetch_add_u64(client_reads, 1);
+	return !refusals_next_check || refusals_next_check(tables, permissions, reports);
+}
+
+static const char *
+show_client_reads(void)
+{
+	return psprintf(UINT64_FORMAT, pg_atomic_read_u64(client_reads));
+}
+
 static const char *
 show_client_refusals(void)
 {
 	return psprintf(UINT64_FORMAT, pg_atomic_read_u64(client_refusals));
 }
 
+/* Returns a counter in shared memory, which lasts as long as the postmaster. */
+static pg_atomic_uint64 *
+define_client_counter(const char *name, const char *description, GucShowHook show)
+{
+	char **unused = MemoryContextAllocZero(TopMemoryContext, sizeof *unused);
+	pg_atomic_uint64 *counter =
+		mmap(NULL, sizeof *counter, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+
+	if (counter == MAP_FAILED)
+		elog(FATAL, "could not map %s: %m", name);
+	pg_atomic_init_u64(counter, 0);
+	DefineCustomStringVariable(name, description, NULL, unused, "", PGC_INTERNAL, GUC_NO_SHOW_ALL,
+							   NULL, NULL, show);
+	return counter;
+}
+
 void
 init_refusals(void)
 {
 	static PQcommMethods counting;
-	static char *unused;
 
-	client_refusals = mmap(NULL, sizeof *client_refusals, PROT_READ | PROT_WRITE,
-						   MAP_SHARED | MAP_ANONYMOUS, -1, 0);
-	if (client_refusals == MAP_FAILED)
-		elog(FATAL, "could not map the count of refusals: %m");
-	pg_atomic_init_u64(client_refusals, 0);
-	DefineCustomStringVariable("boreal.client_refusals", "Counts the clients' refused writes.",
-							   NULL, &unused, "", PGC_INTERNAL, GUC_NO_SHOW_ALL, NULL, NULL,
-							   show_client_refusals);
+	client_refusals = define_client_counter(
+		"boreal.client_refusals", "Counts the clients' refused writes.", show_client_refusals);
+	client_reads = define_client_counter(
+		"boreal.client_reads", "Counts the clients' reads on a standby.", show_client_reads);
+	refusals_next_check = ExecutorCheckPerms_hook;
+	ExecutorCheckPerms_hook = count_client_read;
 	refusals_next_methods = PqCommMethods;
 	counting = *refusals_next_methods;
 	counting.putmessage = refusals_put_message;
