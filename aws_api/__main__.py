@@ -157,6 +157,7 @@ def _applications(
         running.handlers,
         context.root_secret_of,
         issued=running.issued,
+        fleet_dir=context.deployment.fleet_dir,
     )
     return (
         build(unsigned=partial(router.route_unsigned, running.unsigned), route=router.route),
@@ -184,6 +185,7 @@ def _local(data_dir: Path) -> tuple[RemoteCluster, Deployment]:
     identity = None if fleet.insecure else Identity.load(fleet.command_tls_dir)
     return RemoteCluster(control_address=fleet.control_address, identity=identity), Deployment(
         password=fleet.master_password,
+        fleet_dir=cluster.named_directory(fleet.directory),
         exposed=fleet.exposure.is_external,
         parameters=_parameters(PostgresParameters(fleet.engine_dir, fleet.postgres)),
         has_archive=lambda: bool(cluster.load(data_dir).fleet.replicator_port),

@@ -8,6 +8,7 @@ from boreal.model.capacity import ACU_MIB, Kind
 from boreal.model.identifiers import identifier_of
 from boreal.operations.status import Json
 from boreal.rpc.generated.catalog_pb2 import InstanceSpec
+from boreal.system.advice import advice
 from boreal_cli.table import Column, Line, line, table
 
 _COLUMNS = (Column("instance"), Column("kind"), Column("ACUs", right=True))
@@ -42,7 +43,7 @@ def _instance(spec: InstanceSpec, present_acu: float) -> Json:
 
 def to_lines(found: Json, width: int) -> list[Line]:
     """Format the result of `report` for the terminal."""
-    text = "no capacity range; `boreal capacity MIN:MAX` sets one"
+    text = advice("no capacity range; `boreal capacity MIN:MAX` sets one")
     if found["max_acu"]:
         text = f"{found['min_acu']:g} to {found['max_acu']:g} ACUs"
         if found["pause_after_s"]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import wraps
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -15,6 +15,7 @@ from boreal.command_line.given_options import not_empty, on_command_line
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.names import EXEC_CLUSTER_VARIABLE
+from boreal.system.advice import Selection, selected
 from boreal_cli.local_verbs import LOCAL_VERBS
 
 if TYPE_CHECKING:
@@ -72,6 +73,7 @@ def cluster_option(verb: Callable[..., Any]) -> Callable[..., Any]:
         if not (cluster_name or on_command_line(context, "data_dir") or _elsewhere()):
             cluster_name = os.environ.get(EXEC_CLUSTER_VARIABLE, "")
         context.meta[_CLUSTER] = cluster_name
+        selected.set(replace(selected.get(), cluster=cluster_name))
         home = data_dir
         if cluster_name and not _elsewhere():
             from boreal.operations.clusters import directory
@@ -117,6 +119,8 @@ def data_dir_option(verb: Callable[..., Any]) -> Callable[..., Any]:
     @wraps(verb)
     def run(*arguments: Any, **options: Any) -> Any:
         _warn_if_control_is_ignored(options["data_dir"])
+        is_named = on_command_line(click.get_current_context(), "data_dir")
+        selected.set(Selection(data_dir=str(options["data_dir"]) if is_named else ""))
         return verb(*arguments, **options)
 
     return click.option(

@@ -12,6 +12,7 @@ from boreal.client.event_severity import Severity, severity_of
 from boreal.operations.printable import printable
 from boreal.operations.status import Json
 from boreal.rpc.generated import control_pb2
+from boreal.system.advice import advice
 from boreal_cli.table import Cell, Line, line
 
 _FOLLOW_POLL_S = 0.3
@@ -55,7 +56,7 @@ def to_line(event: control_pb2.Event) -> Line:
         Cell(f"{at:%Y-%m-%d %H:%M:%S}.{event.unix_ms % 1000:03}  ", "dim"),
         Cell(f"{kind:<27} " if is_long else f"{kind:<20} ", _STYLES[severity_of(event)]),
         "" if is_long else f"{event.identifier or event.instance:<6} ",
-        printable(event.text or event.message),
+        printable(advice(event.text or event.message)),
         Cell(took, "bold"),
     )
 

@@ -12,6 +12,7 @@ from boreal.operations.printable import printable
 from boreal.operations.restore_windows import days, state_json, windows_text
 from boreal.operations.status import entry_if_replicated
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
+from boreal.system.advice import advice
 from boreal.types import format_lsn
 
 
@@ -42,9 +43,9 @@ def to_lines(found: History) -> list[str]:
     kept = f"{size(found.log_bytes)} on each storage node"
     return [
         f"goes back to  {when}",
-        f"log kept      {kept}; `boreal up --history-size` changes how much",
+        advice(f"log kept      {kept}; `boreal up --history-size` changes how much"),
         *([f"window        {timedelta(seconds=found.window_s)}"] if found.window_s else []),
-        *([f"shortened     {SHORTENED}"] if found.is_shortened else []),
+        *([advice(f"shortened     {SHORTENED}")] if found.is_shortened else []),
     ]
 
 

@@ -14,6 +14,7 @@ from boreal.names import ENGINE_TITLES
 from boreal.operations.printable import printable
 from boreal.operations.restore_windows import days
 from boreal.operations.status import Json
+from boreal.system.advice import advice
 from boreal_cli.table import Cell, Column, Line, line, table
 from boreal_cli.upgrades.view import notice
 
@@ -63,12 +64,12 @@ def headline(report: Json, width: int) -> list[Line]:
     volume = report["volume"]
     elsewhere = report["data_dir"] is None
     if not elsewhere and all(row["pid"] is None for row in _rows(report)):
-        return [line(Cell("the cluster is down; `boreal up` starts it", "bold"))]
+        return [line(Cell(advice("the cluster is down; `boreal up` starts it"), "bold"))]
     if elsewhere and not report["control"]["answers"]:
         address = report["control"]["address"]
         return [line(Cell(f"no control plane answers at {address}", "bold red"))]
     if not report["control"]["answers"]:
-        text = (
+        text = advice(
             "the control plane does not answer: the status below is incomplete. Reads and writes "
             "continue without it; `boreal restart control` starts it"
         )

@@ -13,6 +13,7 @@ from boreal.engines.postgres.installation import client_program
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.names import DATABASES
 from boreal.operations.reporter import ShowProgress
+from boreal.system.advice import advice
 
 
 class Terminal:
@@ -41,7 +42,7 @@ class Terminal:
 
     def notice(self, text: str) -> None:
         """Print a highlighted note."""
-        click.secho(f"  note: {text}", fg="yellow", err=self._err)
+        click.secho(f"  note: {advice(text)}", fg="yellow", err=self._err)
 
 
 def card(config: ClusterConfig) -> str:

@@ -26,6 +26,7 @@ from boreal.operations.regions.membership import is_secondary
 from boreal.operations.running import check_running
 from boreal.operations.storage import listing
 from boreal.rpc.generated import compute_pb2
+from boreal.system.advice import advice
 from boreal.types import Fork, format_lsn
 from boreal_cli.reader_rows import ReaderComparison, Totals, instance_logins
 from boreal_cli.remote.addresses import entry_of
@@ -110,7 +111,9 @@ async def verify(place: Place, nodes: Sequence[str], console: Console, *, reader
                         progress.console.print(
                             Text(_not_compared(event.not_compared, engine), "yellow")
                         )
-                        remedies.add(_NODE_REMEDY if event.not_compared.node else _DATABASE_REMEDY)
+                        remedies.add(
+                            advice(_NODE_REMEDY if event.not_compared.node else _DATABASE_REMEDY)
+                        )
                     case "summary":
                         summary = event.summary
         if summary is None:

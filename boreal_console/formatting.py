@@ -5,6 +5,8 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import Final
 
+from boreal.system.advice import advice
+
 UNKNOWN: Final = "–"
 
 
@@ -23,4 +25,4 @@ def local_time(unix_s: float, form: str = "%Y-%m-%d %H:%M:%S") -> str:
 
 def sentence(message: str) -> str:
     """Capitalize an error's message, so that it can be shown by itself."""
-    return message[:1].upper() + message[1:]
+    return advice(message[:1].upper() + message[1:])

@@ -194,6 +194,9 @@ def _checked(_context: click.Context, _option: click.Parameter, value: Sequence[
 )
 @click.option("--setting", multiple=True, metavar="NAME=VALUE", help="Further server settings.")
 @click.option(
+    "--fleet-dir", default="", metavar="DIR", help="The --data-dir of commands that hints advise."
+)
+@click.option(
     "--credential-faults",
     metavar="DIR",
     type=click.Path(path_type=Path, file_okay=False, resolve_path=True),

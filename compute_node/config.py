@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
+from boreal.system.advice import Selection
 from boreal.types import InstanceName
 
 INTEGRATION = "boreal_integration"
@@ -70,6 +71,8 @@ class ComputeConfig:
 
     access_keys: Path | None = None
     """A JSON file of access keys and secrets for IAM tokens; None: no IAM logins."""
+    fleet_dir: str = ""
+    """The `--data-dir` that users' commands need for this fleet; empty if they need none."""
     credential_faults: Path | None = None
     """The directory of the cluster's `CredentialFaults`; None in containers."""
     encrypt: bool = False
@@ -82,6 +85,12 @@ class ComputeConfig:
     """The DNS domain in which each instance's endpoint is NAME.DOMAIN; empty if there is none."""
     known_as: tuple[str, ...] = ()
     """The HOST:PORT values that an IAM token may be signed for, besides the cluster's endpoints."""
+
+    def advice(self, text: str) -> str:
+        """Return a message for SQL clients, whose commands select this instance's cluster."""
+        # The engines get their refusals as lines, with fields that "|" separates.
+        directory = "DIR" if {"|", "\n"} & set(self.fleet_dir) else self.fleet_dir
+        return Selection(cluster=self.cluster, data_dir=directory).complete(text)
 
     @property
     def address(self) -> str:

@@ -13,12 +13,14 @@ from aws_api.records import Secret
 from aws_api.secrets import store
 from aws_api.wire.errors import AwsError
 from boreal.engines import POSTGRES
+from boreal.engines.differences.model import OPT_OUT
 from boreal.errors import Refused
 from boreal.model.identifiers import find_instance, identifier_of
 from boreal.model.proxy_runtime import ProxySummary
 from boreal.names import DATABASE
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.proxy_pb2 import ProxyConfig, ProxyListener, ProxyLogin, ProxyTarget
+from boreal.system.advice import Selection
 
 _NO_TARGET: Final = (
     "Database proxy has no target; register one with `aws rds register-db-proxy-targets`."
@@ -63,6 +65,9 @@ def configuration(context: RdsContext, proxy: DbProxy) -> tuple[ProxyConfig, lis
         probe_database=DATABASE if engine == POSTGRES else "",
         paused=cluster is not None and cluster.spec.power == ClusterSpec.PAUSED,
         like_aurora=cluster is None or cluster.state.like_aurora,
+        opt_out=Selection(
+            cluster=cluster.spec.name if cluster else "", data_dir=context.deployment.fleet_dir
+        ).complete(OPT_OUT),
     )
     return config, [each for each in logins if isinstance(each, str)]
 

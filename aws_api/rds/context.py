@@ -70,6 +70,8 @@ class Deployment:
     """The password that the database user `boreal` got when the fleet was created."""
     parameters: Mapping[str, EngineParameters]
     """The source of each engine's parameters, by the engine's name in the catalog."""
+    fleet_dir: str = ""
+    """The `--data-dir` that users' commands need for this fleet; empty if they need none."""
     manages_password: bool = False
     """Whether the first cluster's master password belongs in a secret."""
     exposed: bool = False

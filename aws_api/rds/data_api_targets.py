@@ -57,7 +57,9 @@ async def target(
     if cluster.engine.catalog_name == MYSQL:
         return MysqlTarget(login=login, name=name)
     name = name or DATABASE
-    return PostgresTarget(dsn=dsn(login, name), name=name, strict=cluster.state.like_aurora)
+    return PostgresTarget(
+        dsn=dsn(login, name), name=name, strict=cluster.state.like_aurora, cluster=cluster.spec.name
+    )
 
 
 def is_pause_due(context: RdsContext) -> bool:

@@ -74,7 +74,8 @@ async def _agent(
     else:
         raise AwsError(
             _NOT_READY,
-            f"{instance.name} is not running, so its logs cannot be read. See `boreal logs`, or "
+            f"{instance.name} is not running, so its logs cannot be read. See `boreal logs "
+            f"{instance.spec.name} --cluster {instance.cluster.spec.name}`, or "
             "for instances in containers `kubectl logs` or `docker logs`.",
         )
     try:

@@ -66,8 +66,8 @@ async def _require_parameters(context: RdsContext, cluster: Cluster) -> None:
         raise AwsError(
             "InvalidParameterCombination",
             f"The source of an integration needs {', '.join(lacking)}. Set that in the DB cluster "
-            f"parameter group of {cluster.name} or with `boreal settings`, then reboot its "
-            "instances.",
+            f"parameter group of {cluster.name} or with `boreal settings --cluster "
+            f"{cluster.spec.name}`, then reboot its instances.",
         )
     if pending := [x.name for x in settings if x.name in required and x.awaiting_restart]:
         raise AwsError(

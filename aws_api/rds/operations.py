@@ -118,7 +118,7 @@ async def backtrack(context: RdsContext, parameters: Parameters) -> Result:
         raise AwsError(
             "InvalidDBClusterStateFault",
             "Backtrack is not enabled: the DB cluster has no BacktrackWindow, which Aurora has "
-            "only for MySQL. `boreal backtrack` works without it.",
+            f"only for MySQL. `boreal backtrack --cluster {cluster.spec.name}` works without it.",
         )
     if history is None:
         message = f"The storage nodes report no history of {cluster.name}."

@@ -195,7 +195,7 @@ REFUSALS: Final = (
         when=lambda request: request.engine == _POSTGRES and any(request.values("BacktrackWindow")),
         code=VALUE,
         message="Backtrack is not enabled for the aurora-postgresql engine. Leave BacktrackWindow "
-        "out: `boreal backtrack` works without it.",
+        "out: Boreal can backtrack without it, as `boreal docs history` shows.",
         source=report("rds", "backtrack"),
     ),
     Rule(

@@ -21,6 +21,7 @@ from aws_api.wire.requests import parse
 from aws_api.wire.signature import Caller, IssuedSecrets, claimed_service, is_signed, verify
 from boreal.errors import BadUsage, Internal
 from boreal.observability import logs
+from boreal.system.advice import Selection
 
 Handler = Callable[[str, dict[str, Any], Caller], Awaitable[Mapping[str, Any]]]
 """A service's handler: it takes the operation, parameters and caller, and returns the result.
@@ -70,15 +71,24 @@ def application(
     *,
     issued: IssuedSecrets | None = None,
     route: Route | None = None,
+    fleet_dir: str = "",
 ) -> web.Application:
     """Serve `services`, keyed by name in the credential scope: rds, rds-data, monitoring.
 
     `secret_of` returns a root key's secret or None, and raises BadUsage if the keys cannot be
     read. `clock` returns an aware datetime. Only correctly signed requests that the service model
-    allows reach a handler. Run the application with `connections.Runner`.
+    allows reach a handler. Run the application with `connections.Runner`. `fleet_dir` is the
+    `--data-dir` for the commands that errors advise.
     """
     dispatcher = _Dispatcher(
-        services, secret_of, clock, timeouts.body_s, unsigned, issued=issued, route=route
+        services,
+        secret_of,
+        clock,
+        timeouts.body_s,
+        unsigned,
+        issued=issued,
+        route=route,
+        fleet_dir=fleet_dir,
     )
 
     @web.middleware
@@ -122,6 +132,7 @@ class _Dispatcher:
         *,
         issued: IssuedSecrets | None,
         route: Route | None,
+        fleet_dir: str,
     ) -> None:
         self._services = dict(services)
         self._secret_of = secret_of
@@ -130,6 +141,7 @@ class _Dispatcher:
         self._unsigned = unsigned
         self._issued = issued
         self._route = route
+        self._fleet = Selection(data_dir=fleet_dir)
 
     async def answer(self, incoming: web.Request) -> web.Response:
         """Handle one request. Every failure becomes an error response."""
@@ -160,6 +172,7 @@ class _Dispatcher:
             result = await self._services[caller.service](call.operation, call.parameters, caller)
             answer = responses.answer(target, call.operation, result, request_id)
         except AwsError as error:
+            error.message = self._fleet.complete(error.message)
             answer = _failure(target, error, request_id)
         except Exception as error:  # noqa: BLE001 - whatever it is, the client gets an answer
             answer = _internal_failure(target, error, request_id, retryable=not may_have_committed)

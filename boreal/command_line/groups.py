@@ -12,6 +12,7 @@ from boreal.client.notes import show_note
 from boreal.errors import BadUsage, BorealError, Internal
 from boreal.operations import interrupt
 from boreal.operations.printable import printable
+from boreal.system.advice import advice, selected
 
 _WHOLE_SUMMARY = 1000
 
@@ -20,7 +21,7 @@ class _Refusal(click.ClickException):
     """A BorealError, shown as its message without a traceback."""
 
     def __init__(self, error: BorealError) -> None:
-        super().__init__(error.message)
+        super().__init__(advice(error.message))
 
     def show(self, file: IO[Any] | None = None) -> None:
         """Print the error's message on standard error."""
@@ -35,7 +36,7 @@ class _Misuse(_Refusal):
 
 
 def _show_note(text: str) -> None:
-    click.secho(f"  note: {printable(text)}", fg="yellow", err=True)
+    click.secho(f"  note: {printable(advice(text))}", fg="yellow", err=True)
 
 
 class Verbs(click.Group):
@@ -51,6 +52,7 @@ class Verbs(click.Group):
     def invoke(self, ctx: click.Context) -> Any:
         """Run the verb."""
         show_note.set(_show_note)
+        former = selected.set(selected.get())  # a verb's selection ends with it
         try:
             return super().invoke(ctx)
         except BadUsage as error:
@@ -64,8 +66,10 @@ class Verbs(click.Group):
             raise _Refusal(Internal(what)) from error
         except KeyboardInterrupt as error:
             given = error.message if isinstance(error, interrupt.Interrupted) else "interrupted"
-            click.echo(f"\n{given}", err=True)
+            click.echo(f"\n{advice(given)}", err=True)
             ctx.exit(interrupt.EXIT_CODE)
+        finally:
+            selected.reset(former)
 
     def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002
         """The names of the verbs, in the order of their definition."""

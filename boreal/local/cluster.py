@@ -28,6 +28,7 @@ from boreal.names import (
     is_storage_node,
 )
 from boreal.security.salted_password import salted
+from boreal.system.advice import selected
 from boreal.system.files import make_public_directory, write_atomic
 from boreal.types import InstanceName
 from boreal.urls import connection_string
@@ -412,13 +413,18 @@ def fleet_of(data_dir: Path) -> Path:
     return first if is_other else data_dir
 
 
+def named_directory(fleet: Path) -> str:
+    """The `--data-dir` that commands need for a fleet; empty for the default one."""
+    return "" if fleet == default_data_dir() else str(fleet)
+
+
 def where_option(data_dir: Path) -> str:
     """The command-line options that select this cluster, with a leading space; empty for the
     default one.
     """
     if (first := fleet_of(data_dir)) != data_dir:
         return f"{where_option(first)} --cluster {data_dir.name}"
-    if data_dir == default_data_dir():
+    if data_dir == default_data_dir() and not selected.get().data_dir:
         return ""
     return f" --data-dir {shlex.quote(str(data_dir))}"
 

@@ -10,7 +10,7 @@ from boreal.local import init_progress, proxy_list
 from boreal.local.aws import NAME as AWS
 from boreal.local.aws import find as find_aws
 from boreal.local.aws import keys_file
-from boreal.local.cluster import ClusterConfig, InstanceEntry
+from boreal.local.cluster import ClusterConfig, InstanceEntry, named_directory
 from boreal.local.fleet import StorageEntry
 from boreal.local.process_record import look
 from boreal.model import aurora_versions
@@ -282,6 +282,7 @@ def _compute_options(config: ClusterConfig, entry: InstanceEntry) -> tuple[str, 
         *(("--encrypted-storage",) if config.fleet.encrypted else ()),
         *((f"--loopback-network={config.network}",) if config.network else ()),
         f"--access-keys={keys_file(config.fleet.directory)}",
+        f"--fleet-dir={named_directory(config.fleet.directory)}",
         f"--credential-faults={CredentialFaults.of_cluster(config.data_dir).directory}",
         *(f"--known-as={address}" for address in _addresses(config, entry)),
     )

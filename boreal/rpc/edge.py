@@ -35,6 +35,7 @@ from boreal.observability import logs
 from boreal.rpc.generated import common_pb2
 from boreal.rpc.identity import PEER_NAME, Identity
 from boreal.rpc.via import address_for, is_on_this_machine
+from boreal.system.advice import Selection
 from boreal.system.environment import NO_GRPC_PROXY
 from boreal.system.memory import keep_freed
 from boreal.types import Epoch, Fork, RelationFork, VolumeId
@@ -174,6 +175,15 @@ def expected(error: BaseException) -> BorealError:
     return Internal(f"{type(error).__name__}: {error}")
 
 
+def _about(request: Any, error: Exception) -> Exception:
+    """Make the commands that an error advises select the cluster that the request names."""
+    is_of_catalog = type(request).__module__.endswith("catalog_pb2")
+    name = getattr(request, "cluster", "") or (is_of_catalog and getattr(request, "name", ""))
+    if isinstance(error, BorealError) and isinstance(name, str):
+        error.message = Selection(cluster=name).complete(error.message)
+    return error
+
+
 async def abort(context: aio.ServicerContext[Any, Any], failure: BaseException) -> None:
     """End a served call with the status of `failure`. It raises gRPC's AbortError."""
     error = expected(failure)
@@ -258,7 +268,7 @@ class _ErrorInterceptor(Interceptor):
             except aio.AbortError, asyncio.CancelledError:
                 raise
             except Exception as error:  # noqa: BLE001 - the edge: everything becomes a status
-                await abort(context, error)
+                await abort(context, _about(request, error))
 
         wrap = (
             grpc.stream_unary_rpc_method_handler

@@ -16,6 +16,7 @@ from boreal.operations.printable import printable
 from boreal.operations.restore_windows import days
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.replicator_pb2 import Backup, Verification
+from boreal.system.advice import advice
 from boreal_cli.backups import choice
 from boreal_cli.backups.archives import fingerprint, is_in_data_dir, opened
 from boreal_cli.backups.progress import progress_bar
@@ -95,5 +96,5 @@ async def set_retention(place: Place, count: int) -> list[str]:
     local = isinstance(place, ClusterConfig) and not place.fleet.archive_url
     return [
         f"{name} is backed up, with a retention period of {days(count)}",
-        *([IN_DATA_DIR] if local else []),
+        *([advice(IN_DATA_DIR)] if local else []),
     ]

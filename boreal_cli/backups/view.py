@@ -13,6 +13,7 @@ from boreal.operations.printable import printable
 from boreal.operations.restore_windows import days, ends, local_time, time_text, windows_json
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.rpc.generated.replicator_pb2 import Backup, BackupListing
+from boreal.system.advice import advice
 from boreal_cli.table import Cell, Column, Line, line, table
 
 IN_DATA_DIR: Final = (
@@ -72,7 +73,9 @@ def to_lines(report: Report, width: int) -> list[Line]:
     """Format a table with a row for each restore window and each gap, then warnings and errors."""
     listing = report.listing
     rows = [row for backup in report.backups for row in _rows(report, backup)]
-    none = "no backups; `boreal up --archive URL` or `boreal backups retention DAYS` starts them"
+    none = advice(
+        "no backups; `boreal up --archive URL` or `boreal backups retention DAYS` starts them"
+    )
     notes = [line(Cell(printable(text), style)) for text, style in _notes(report)]
     return [
         line(Cell("archive ", "dim"), printable(listing.url)),
@@ -106,7 +109,7 @@ def _rows(report: Report, backup: Backup) -> Iterator[tuple[Cell | str, ...]]:
 
 def _notes(report: Report) -> Iterator[tuple[str, str]]:
     if report.listing.in_data_dir and report.backups:
-        yield IN_DATA_DIR, "yellow"
+        yield advice(IN_DATA_DIR), "yellow"
     for key in sorted({report.key_for(each) for each in report.backups} - {""}):
         names = sorted({each.spec.name for each in report.backups if report.key_for(each) == key})
         where = f" ({report.key_files[key]})" if key in report.key_files else ""

@@ -13,6 +13,7 @@ from boreal.engines.versions import chosen_aurora_version, chosen_build, chosen_
 from boreal.errors import BadUsage
 from boreal.model.import_record import Stage
 from boreal.operations.new_cluster import NewCluster
+from boreal.system.advice import advice
 from boreal_cli.common import agrees
 from boreal_cli.imports import view
 from boreal_cli.summary import Terminal
@@ -141,4 +142,4 @@ class Command:
             click.echo(json.dumps({"name": self.destination.name, **result}, indent=2))
         else:
             for line in lines:
-                click.echo(line)
+                click.echo(advice(line))

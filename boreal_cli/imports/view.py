@@ -8,6 +8,7 @@ import click
 
 from boreal.model.import_record import Record, Stage
 from boreal.operations.printable import printable
+from boreal.system.advice import advice
 from data_import.source import Finding, Severity, Status
 
 _COLORS = {Severity.REFUSED: "red", Severity.LEFT_BEHIND: "yellow", Severity.NOTE: "cyan"}
@@ -19,7 +20,7 @@ def show_findings(findings: Sequence[Finding], *, err: bool) -> None:
         label = click.style(f"{severity}:", fg=_COLORS[severity], bold=True)
         for finding in findings:
             if finding.severity is severity:
-                click.echo(f"{label} {finding}", err=err)
+                click.echo(advice(f"{label} {finding}"), err=err)
     if all(each.severity is Severity.NOTE for each in findings):
         click.echo("The check found nothing that would be left behind.", err=err)
 

@@ -10,6 +10,7 @@ from boreal.model.sizes import size
 from boreal.names import ENGINE_TITLES
 from boreal.operations.printable import printable
 from boreal.operations.status import Json
+from boreal.system.advice import advice
 from boreal_cli.status_view import wrapped
 from boreal_cli.table import Cell, Column, Line, line, table
 
@@ -38,7 +39,7 @@ def to_lines(report: Json, width: int) -> list[Line]:
     for each in report["global_clusters"]:
         lines += [*_global_cluster(each, report, width), line()]
     if not report["global_clusters"]:
-        lines += [line("no global cluster; `boreal global create` makes one"), line()]
+        lines += [line(advice("no global cluster; `boreal global create` makes one")), line()]
     return [*lines, *_links(report["links"], width)]
 
 

@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from boreal.operations.printable import printable
+from boreal.system.advice import advice
 
 Json = dict[str, Any]
 
@@ -18,7 +19,7 @@ def notice(found: Json) -> str:
     if not pending:
         return ""
     if not (found["auto_upgrade"] or last.get("stage") == "scheduled"):
-        return f"{pending['version']} is pending; `boreal upgrade` applies it"
+        return advice(f"{pending['version']} is pending; `boreal upgrade` applies it")
     start = datetime.fromtimestamp(pending["window_unix_ms"] / 1000, UTC)
     return f"{pending['version']} will be applied in the window of {start:%a %Y-%m-%d %H:%M} UTC"
 

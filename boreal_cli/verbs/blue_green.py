@@ -14,6 +14,7 @@ from boreal.command_line.capacity_options import capacity_option
 from boreal.command_line.given_options import not_empty
 from boreal.command_line.groups import ListByDefault
 from boreal.model.capacity import CapacityRange
+from boreal.system.advice import advice
 from boreal_cli.common import agrees, cluster_option, data_dir_option, place_of, restart_option
 from boreal_cli.table import room, show
 
@@ -68,7 +69,7 @@ def list_(data_dir: Path, as_json: bool) -> None:
     elif found:
         show(deployments.to_lines(found, room()))
     else:
-        click.echo("none; `boreal blue-green create` makes one")
+        click.echo(advice("none; `boreal blue-green create` makes one"))
 
 
 @blue_green.command()
@@ -130,7 +131,9 @@ def create(
             deployments.create(place, options, lambda x: yes or agrees(x), terminal)
         )
     name = entry.spec.blue_green.green.name
-    text = f"{name} follows {entry.spec.name}. `boreal blue-green switchover` lets it take over"
+    text = advice(
+        f"{name} follows {entry.spec.name}. `boreal blue-green switchover` lets it take over"
+    )
     _report(entry, text, as_json=as_json)
 
 

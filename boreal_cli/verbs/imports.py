@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -16,6 +17,7 @@ from boreal.command_line.new_cluster_options import (
 from boreal.errors import BadUsage
 from boreal.names import ENGINE_TITLES, ENVIRONMENT_PREFIX, check_name
 from boreal.system import user_text
+from boreal.system.advice import selected
 from boreal_cli.common import data_dir_option, place_of
 from boreal_cli.version_options import untested_option
 
@@ -143,6 +145,7 @@ def import_(
     from data_import.source import Method
 
     check_name(name)
+    selected.set(replace(selected.get(), cluster=name))
     if finish and abort:
         raise BadUsage("say --finish or --abort, not both")
     if verify and (finish or abort):

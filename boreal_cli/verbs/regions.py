@@ -15,6 +15,7 @@ from boreal.local import cluster
 from boreal.model.capacity import CapacityRange
 from boreal.model.regions import display_name, display_region
 from boreal.names import FIRST, MAX_INSTANCES
+from boreal.system.advice import advice
 from boreal_cli.common import agree_to_slot_loss, agrees, data_dir_option, place_of
 from boreal_cli.regions.options import region_name, round_trip_option
 
@@ -290,8 +291,10 @@ def create(data_dir: Path, name: str | None, primary: str) -> None:
 
     record = asyncio.run(members.create(place_of(data_dir), name, primary))
     click.echo(
-        f"{primary} in {record.primary} is the primary of {record.name}. In a linked region, "
-        f"`boreal global add {record.name}` adds a secondary"
+        advice(
+            f"{primary} in {record.primary} is the primary of {record.name}. In a linked region, "
+            f"`boreal global add {record.name}` adds a secondary"
+        )
     )
 
 

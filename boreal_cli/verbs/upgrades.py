@@ -10,6 +10,7 @@ import click
 from boreal.client.durations import Timeout
 from boreal.command_line.given_options import not_empty
 from boreal.errors import BadUsage
+from boreal.system.advice import advice
 from boreal_cli.common import cluster_option, data_dir_option, place_of
 from boreal_cli.table import room, show
 from boreal_cli.version_options import untested_option
@@ -69,7 +70,9 @@ def engines(
     listing = asyncio.run(builds.change(place, action, source, allow_untested=allow_untested))
     if choices and allowed:
         build_choices.allow_extensions(choices, source, allowed)
-        click.echo("an instance that runs this build already needs `boreal restart`", err=True)
+        click.echo(
+            advice("an instance that runs this build already needs `boreal restart`"), err=True
+        )
     if choices and action == "default":
         build_choices.set_default(choices, source)
     found = builds.to_json(listing, builds.chosen_defaults(place))

@@ -14,6 +14,7 @@ from boreal.client.blue_green import is_deployed
 from boreal.client.upgrades import UNDER_WAY, is_major
 from boreal.errors import BadUsage, NotNow
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Upgrade
+from boreal.system.advice import Selection
 from control_plane.cluster.durable_state import DurableState
 from control_plane.cluster.membership import Stage
 
@@ -114,7 +115,7 @@ def _present(spec: ClusterSpec, durable: DurableState) -> dict[Operation, str]:
     if names := sorted(each.name for each in spec.integrations.values()):
         found[Operation.INTEGRATION] = (
             f"it is the source of a zero-ETL integration: {', '.join(names)}. Delete that first: "
-            f"boreal integration drop {names[0]}"
+            f"`boreal integration drop {names[0]}`"
         )
     if is_deployed(spec):
         found[Operation.BLUE_GREEN] = (
@@ -130,7 +131,8 @@ def _present(spec: ClusterSpec, durable: DurableState) -> dict[Operation, str]:
         found[Operation.PAUSE] = "it is paused; turn auto-pause off, and connect to resume it"
     if durable.volume and durable.switch and not durable.switch.adopts:
         found[Operation.BACKTRACK] = "a backtrack is under way; wait for its end"
-    return found
+    # The request may name another cluster, such as a clone of this one.
+    return {x: Selection(cluster=spec.name).complete(reason) for x, reason in found.items()}
 
 
 def _kind_of(upgrade: Upgrade) -> Operation:

@@ -34,10 +34,7 @@ _SUPPORTED: Final = frozenset(
 """The startup parameters that AWS's proxy takes, in lower case. `aws_api.refusals.access` has the
 source.
 """
-_REMEDY: Final = (
-    "Use ALTER ROLE ... SET or the proxy's InitQuery. To allow it here, run "
-    "`boreal settings boreal.like_aurora=0`."
-)
+_REMEDY: Final = "Use ALTER ROLE ... SET or the proxy's InitQuery."
 _MAX_LOGGED_REFUSALS: Final = 100
 
 
@@ -127,14 +124,14 @@ def _check_settings(endpoint: Endpoint, session_id: int, names: Iterable[bytes])
     """Raise Rejection for a startup parameter that AWS's proxy refuses, or only log it once if the
     cluster has boreal.like_aurora=0.
     """
-    logged = endpoint.shared.logged_refusals
+    logged, opt_out = endpoint.shared.logged_refusals, endpoint.shared.config.opt_out
     for name in (each for each in names if each.lower() not in _SUPPORTED):
         shown = name[:63].decode(errors="replace")
         what = "command-line options" if name == b"options" else f"the option {shown}"
         # AWS's words and apostrophe, which some programs match before they retry without options.
         message = f"Feature not supported: RDS Proxy currently doesn\u2019t support {what}."
         if endpoint.shared.config.like_aurora:
-            raise Rejection(NOT_SUPPORTED, f"{message} {_REMEDY}")
+            raise Rejection(NOT_SUPPORTED, f"{message} {_REMEDY} {opt_out}")
         if what not in logged and len(logged) < _MAX_LOGGED_REFUSALS:
             logged.add(what)
             endpoint.log("WARN", session_id, f"Aurora would refuse this login. {message}")

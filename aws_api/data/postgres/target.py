@@ -20,6 +20,7 @@ from aws_api.data.postgres.values import TEXT, UNKNOWN, values_by_name
 from aws_api.data.results import wants_metadata, with_rows
 from aws_api.refusals import log_allowed
 from boreal.engines.differences.model import OPT_OUT
+from boreal.system.advice import Selection
 
 _STRING_HINT = (
     f"On Aurora a string parameter is text, unless it has a typeHint or a cast. {OPT_OUT}"
@@ -31,6 +32,8 @@ class PostgresSession(Connection):
 
     strict = True
     """Whether a string parameter without a type hint is text, as on AWS."""
+    cluster = ""
+    """The cluster's name, for the command that an error advises."""
 
     async def prepare(self, query: Query) -> Query:
         """Prepare the statement. Raises AwsError, with the remedy, if a string may have been
@@ -45,7 +48,8 @@ class PostgresSession(Connection):
         except (UndefinedFunction, DatatypeMismatch) as error:
             names_text = re.search(r"\btext\b", error.diag.message_primary or "")
             if self.strict and names_text and TEXT in query.kinds:
-                raise database_error(error, _STRING_HINT) from error
+                hint = Selection(cluster=self.cluster).complete(_STRING_HINT)
+                raise database_error(error, hint) from error
             raise
 
     async def execute(self, call: Call) -> Response:
@@ -103,6 +107,7 @@ class PostgresTarget:
     dsn: str = field(repr=False)
     name: str
     strict: bool
+    cluster: str = ""
 
     async def connect(self) -> PostgresSession:
         """Open a session. Raises AwsError."""
@@ -110,7 +115,7 @@ class PostgresTarget:
             session = await PostgresSession.connect(self.dsn)
         except psycopg.Error as error:
             raise unreachable(error) from error
-        session.strict = self.strict
+        session.strict, session.cluster = self.strict, self.cluster
         return session
 
 

@@ -102,6 +102,7 @@ class ProxyConfig(_message.Message):
     PROBE_DATABASE_FIELD_NUMBER: _builtins.int
     PAUSED_FIELD_NUMBER: _builtins.int
     LIKE_AURORA_FIELD_NUMBER: _builtins.int
+    OPT_OUT_FIELD_NUMBER: _builtins.int
     version: _builtins.int
     engine: _builtins.str
     """never changes"""
@@ -125,6 +126,8 @@ class ProxyConfig(_message.Message):
     """a health check would resume the cluster"""
     like_aurora: _builtins.bool
     """the target's boreal.like_aurora; else AWS's refusals are logged"""
+    opt_out: _builtins.str
+    """the sentence with the command that turns it off for the target"""
     @_builtins.property
     def listeners(self) -> _containers.RepeatedCompositeFieldContainer[Global___ProxyListener]: ...
     @_builtins.property
@@ -156,10 +159,11 @@ class ProxyConfig(_message.Message):
         probe_database: _builtins.str = ...,
         paused: _builtins.bool = ...,
         like_aurora: _builtins.bool = ...,
+        opt_out: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["readers", b"readers", "writer", b"writer"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["authority", b"authority", "borrow_timeout_s", b"borrow_timeout_s", "debug_logging", b"debug_logging", "engine", b"engine", "exclude_variable_sets", b"exclude_variable_sets", "idle_client_timeout_s", b"idle_client_timeout_s", "init_query", b"init_query", "like_aurora", b"like_aurora", "listeners", b"listeners", "logins", b"logins", "max_connections_percent", b"max_connections_percent", "max_idle_percent", b"max_idle_percent", "paused", b"paused", "probe_database", b"probe_database", "readers", b"readers", "require_tls", b"require_tls", "tls_directory", b"tls_directory", "tokens_by_default", b"tokens_by_default", "version", b"version", "writer", b"writer"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["authority", b"authority", "borrow_timeout_s", b"borrow_timeout_s", "debug_logging", b"debug_logging", "engine", b"engine", "exclude_variable_sets", b"exclude_variable_sets", "idle_client_timeout_s", b"idle_client_timeout_s", "init_query", b"init_query", "like_aurora", b"like_aurora", "listeners", b"listeners", "logins", b"logins", "max_connections_percent", b"max_connections_percent", "max_idle_percent", b"max_idle_percent", "opt_out", b"opt_out", "paused", b"paused", "probe_database", b"probe_database", "readers", b"readers", "require_tls", b"require_tls", "tls_directory", b"tls_directory", "tokens_by_default", b"tokens_by_default", "version", b"version", "writer", b"writer"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -31,6 +31,7 @@ from boreal.errors import BadUsage, Internal, NotNow
 from boreal.model.maintenance import Window
 from boreal.names import LAST_TIER
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, EngineBuild, InstanceSpec, Upgrade
+from boreal.system.advice import Selection
 from control_plane.catalog.plan import Observed
 from control_plane.catalog.upgrades.choice import newest
 from control_plane.cluster.events import EventKind
@@ -335,7 +336,7 @@ def _await_start(
     if failing and _is_forward(spec):
         name = failing[0].name
         why = f"the server of {name} keeps ending {on}; `boreal logs {name}` has its output"
-        return _roll_back(spec, why, failing)
+        return _roll_back(spec, Selection(cluster=spec.name).complete(why), failing)
     if not now.overdue:
         return None
     name, timeout_s = starting[0].name, step_timeout_s(spec.upgrade)

@@ -118,7 +118,7 @@ def test_a_node_that_is_away_is_told(cluster: LocalCluster) -> None:
     assert code == 1
     assert f"{NODE}: it was not compared to the end" in text
     assert " 0  pages differ" in text
-    assert "run `boreal verify` again" in " ".join(text.split())
+    assert "run `boreal verify --data-dir" in " ".join(text.split())
 
 
 @pytest.mark.long  # in short: tests/integration/storage_node/test_check.py

@@ -46,7 +46,7 @@ def test_a_reverted_fleet_is_refused_and_both_histories_can_be_restored():
             error_with("mount its disk")
             assert not list(archive.iterdir())
             unmounted.rename(archive)
-            advised = re.search(r"`boreal up --archive (\S+)`", error_with("another history"))[1]
+            advised = re.search(r"`boreal up --archive ([^ `]+)", error_with("another history"))[1]
 
             fleet.boreal("up", f"--archive={advised}")
             await_restorable(fleet)

@@ -4,6 +4,8 @@ Method: a fleet of its own, whose default the last test changes.
 """
 
 import json
+import re
+import shlex
 
 import psycopg
 import pymysql
@@ -17,6 +19,7 @@ from tests.e2e.conformance.clusters import Clusters
 from tests.e2e.local import LocalCluster, local_cluster
 from tests.e2e.mysql.cluster import MysqlCluster
 from tests.e2e.zero_etl.command import rows, run
+from tests.support.command import run_boreal
 from tests.support.waiting import until
 
 REFUSED = "create role streamer replication"
@@ -38,6 +41,21 @@ def test_a_refusal_names_the_parameter_or_else_the_opt_out(own_fleet):
         own_fleet.query(REFUSED)
     with pytest.raises(psycopg.Error, match=r"set the parameter rds\.logical_replication"):
         own_fleet.query("select pg_current_wal_lsn()")
+
+
+def test_the_advice_of_another_cluster_changes_that_cluster_alone(own_fleet):
+    shop = created(own_fleet, "advised")
+    with pytest.raises(psycopg.errors.InsufficientPrivilege) as refused:
+        shop.query(REFUSED)
+    advised = re.search("`boreal (settings .*?)`", refused.value.diag.message_hint)[1]
+    assert run_boreal(*shlex.split(advised)).returncode == 0
+    shop.query(REFUSED)
+    with pytest.raises(psycopg.errors.InsufficientPrivilege):
+        own_fleet.query(REFUSED)
+    selecting = f"--cluster advised --data-dir {own_fleet.directory}"
+    said = own_fleet.boreal("failover", "--cluster=advised", check=False)
+    assert f"`boreal add-reader {selecting}`" in said
+    own_fleet.boreal("drop", "advised", "--yes")
 
 
 def test_only_a_cluster_of_the_aws_api_must_enable_the_data_api(own_fleet):

@@ -122,7 +122,7 @@ async def test_a_name_that_leads_elsewhere_touches_nothing_there(
         (("clone", "dev"), "is down; `boreal up --data-dir"),
         (("restore", "dev"), "--to WHEN or --snapshot NAME"),
         (("restore", "dev", "--to=14:05", "--snapshot=kept"), "--to WHEN or --snapshot NAME"),
-        (("drop", "main", "--yes"), "`boreal delete`"),
+        (("drop", "main", "--yes"), "`boreal delete --data-dir"),
         (("drop", "dev"), "nothing was deleted"),
         (("status", "--cluster=dev"), "there is no cluster 'dev' here; there are: main"),
         (("status", "--cluster=../.."), "'../..' is no name for a cluster"),

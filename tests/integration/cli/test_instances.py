@@ -58,7 +58,7 @@ async def control(config: ClusterConfig) -> AsyncIterator[Control]:
 def test_a_reader_of_a_cluster_that_is_down_is_added_only(config: ClusterConfig) -> None:
     result = boreal(config.data_dir, "add-reader", "--tier", "0")
     assert result.exit_code == 0
-    assert "`boreal up` will start it" in result.output
+    assert f"`boreal up --data-dir {config.data_dir}` will start it" in result.output
     entry = cluster.load(config.data_dir).instance("db-4")
     assert entry.tier == 0
     assert f":{entry.postgres_port}/postgres" in result.output.splitlines()[-1]

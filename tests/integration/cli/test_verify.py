@@ -102,7 +102,7 @@ async def test_what_was_not_compared_is_no_difference_and_no_success(
     assert "0 pages differ 2 not compared" in text
     assert "sn-3: it did not answer in time" in text
     assert "sn-2: postgres.public.t, 128 blocks from 7 on not compared" in text
-    assert "run `boreal verify` again" in text
+    assert "run `boreal verify --data-dir" in text
 
 
 async def test_storage_nodes_are_not_blamed_for_a_database_and_names_are_no_markup(

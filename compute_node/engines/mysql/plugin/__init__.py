@@ -101,7 +101,7 @@ def options(config: ComputeConfig, *, writer: bool) -> dict[str, str]:
         **_versions(config),
         "aurora_like_aurora": "ON" if like_aurora.is_on(dict(config.settings)) else "OFF",
         "aurora_refusals": "\n".join(
-            f"{each.rule}|{each.code}|{each.message}|{each.remedy}"
+            f"{each.rule}|{each.code}|{each.message}|{config.advice(each.remedy)}"
             for each in in_force(REFUSALS, dict(config.settings))
         ),
         "aurora_server_id": config.identifier or config.name,

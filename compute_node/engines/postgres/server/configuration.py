@@ -105,7 +105,7 @@ def settings_of(config: ComputeConfig, binaries: PostgresBinaries) -> dict[str, 
         "superuser_reserved_connections": str(RESERVED),
         "recovery_end_command": PLACE_COMMAND,
         "boreal.skip_redo": "on",
-        **refusals.settings(asked),
+        **refusals.settings(asked, config.advice),
         "cluster_name": config.identifier or config.name,
         # AWS's drivers recognize Aurora by the first entry.
         "rds.extensions": ", ".join(("aurora_stat_utils", *_extensions(binaries))),

@@ -4,15 +4,19 @@ them.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
-from boreal.engines.differences.model import Refusal, in_force
+from boreal.engines.differences.model import OPT_OUT, Refusal, in_force
 from boreal.engines.differences.postgres_refusals import REFUSALS
 
 
-def settings(chosen: Mapping[str, str]) -> dict[str, str]:
-    """Return the extension's setting that lists Aurora's refusals under the `chosen` settings."""
-    return {"boreal.aurora_refusals": "\n".join(map(_line, in_force(REFUSALS, chosen)))}
+def settings(chosen: Mapping[str, str], advice: Callable[[str], str] = str) -> dict[str, str]:
+    """Return the extension's setting that lists Aurora's refusals under the `chosen` settings.
+
+    `advice` completes the commands in their remedies.
+    """
+    lines = "\n".join(map(_line, in_force(REFUSALS, chosen)))
+    return {"boreal.aurora_refusals": advice(lines)}
 
 
 def _line(refusal: Refusal) -> str:
@@ -20,6 +24,6 @@ def _line(refusal: Refusal) -> str:
     remedy = (
         f"To allow it, set the parameter {refusal.unless} and restart."
         if refusal.unless
-        else "To allow it here, run `boreal settings boreal.like_aurora=0`."
+        else OPT_OUT
     )
     return "|".join((refusal.rule, refusal.code, refusal.message, remedy, *scope))
