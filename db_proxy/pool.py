@@ -14,7 +14,7 @@ from db_proxy.connection import Key, Server
 from db_proxy.errors import NO_CONNECTION, DatabaseFull, Rejection, Unavailable
 
 IDLE_S: Final = 60.0
-"""How long a connection may be unused before it is closed, so that its cluster can pause."""
+"""How long a connection may be unused before it is closed."""
 LOGIN_VALID_S: Final = 1.0
 """How long after a successful database login new clients with the same login parameters (`Key`) are
 admitted without another one.

@@ -235,7 +235,7 @@ class Proxy:
     async def _keep_checking_health(self) -> NoReturn:
         """Check the target's health after a change of configuration or a failure, until cancelled.
 
-        A healthy target is not checked periodically, because that would prevent auto-pause.
+        A healthy target is not checked periodically: its clients' logins show a failure.
         """
         while True:
             is_well = self._health[0] == ProxyReport.AVAILABLE

@@ -14,7 +14,7 @@ from aws_api.cloudwatch import os_counters
 from aws_api.cloudwatch.model import RDS, Rollup, Sample, StatisticSet
 from aws_api.rds.resources import SERVERLESS, Cluster, Instance
 from aws_api.rds.restore_windows import Window
-from boreal.model.capacity import ACU_CPUS, ACU_MIB, MAX_ACU, STEP_ACU
+from boreal.model.capacity import ACU_CPUS, ACU_MIB, COMMON_MAX_ACU, STEP_ACU
 from boreal.rpc.generated.metrics_pb2 import MetricsReading
 
 _SHORTEST_S: Final = 0.5
@@ -183,7 +183,7 @@ def equivalent_acu(cpus: float, memory_bytes: int) -> float:
     those of plain `boreal up`: RDS describes it as db.serverless, but it does not scale.
     """
     needed = max(cpus / ACU_CPUS, memory_bytes / (ACU_MIB << 20), STEP_ACU)
-    return min(math.ceil(needed / STEP_ACU) * STEP_ACU, MAX_ACU)
+    return min(math.ceil(needed / STEP_ACU) * STEP_ACU, COMMON_MAX_ACU)
 
 
 def _sample(instance: Instance, role: str, value: _Value, time_s: float) -> Sample:
@@ -224,7 +224,7 @@ def _load(
     if now.capacity_acu:
         yield from _each_second(now, seconds, read_s)
     elif is_serverless(instance):
-        yield from _capacity(equivalent_acu(cpus, now.memory_bytes), MAX_ACU, seconds)
+        yield from _capacity(equivalent_acu(cpus, now.memory_bytes), COMMON_MAX_ACU, seconds)
 
 
 def _each_second(now: MetricsReading, seconds: float, read_s: float) -> Iterator[_Value]:

@@ -94,7 +94,6 @@ class Engine:
     license_model: str
     log_types: tuple[str, ...]
     """The types of logs that AWS can export to CloudWatch Logs. Boreal does not write all."""
-    dump_tool: str
     usernames: re.Pattern[str]
     reserved_usernames: re.Pattern[str]
     check_database: Callable[[str], None]

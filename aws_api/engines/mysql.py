@@ -172,7 +172,6 @@ ENGINE: Final = Engine(
     port=3306,
     license_model="general-public-license",
     log_types=("audit", "error", "general", "iam-db-auth-error", "instance", "slowquery"),
-    dump_tool="mysqldump",
     usernames=re.compile(r"[A-Za-z]\w{0,31}", re.ASCII),
     reserved_usernames=re.compile(r"(?i)(rds|boreal_).*"),
     check_database=_check_database,

@@ -200,7 +200,6 @@ ENGINE: Final = Engine(
     port=5432,
     license_model="postgresql-license",
     log_types=("iam-db-auth-error", "instance", "postgresql"),
-    dump_tool="pg_dump",
     usernames=re.compile(r"[^\W\d_]\w{0,62}"),
     reserved_usernames=re.compile(r"(?i:rdsadmin|boreal_admin|admin|public|user|none)|(pg_|rds).*"),
     check_database=lambda _: None,  # a quoted identifier can be any text

@@ -138,6 +138,7 @@ async def _delete(supervisor: Supervisor, context: RdsContext, parameters: Param
     with records.transaction():
         for each in (*model.endpoints_of(records, proxy), model.group_of(records, proxy), proxy):
             records.drop(each)
+    context.changed.set()  # its target may pause again
     return {"DBProxy": {**shown, "Status": "deleting"}}
 
 

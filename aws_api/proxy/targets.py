@@ -14,7 +14,6 @@ from aws_api.rds.inventory import Inventory
 from aws_api.rds.networking import require_vpc
 from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Instance
 from aws_api.wire.errors import AwsError
-from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.proxy_pb2 import ProxyReport
 
 _RANGES: Final = {
@@ -64,6 +63,7 @@ async def register(supervisor: Supervisor, context: RdsContext, parameters: Para
         raise AwsError("InvalidDBClusterStateFault", f"{cluster.name} is being deleted.")
     require_vpc(context, cluster, "RDS Proxy")
     context.records.put(replace(group, target=cluster.resource_id, updated_at=context.clock()))
+    context.changed.set()  # for `auto_pause.mark_target`
     return {"DBProxyTargets": _targets(cluster, {"State": "REGISTERING"})}
 
 
@@ -80,6 +80,7 @@ async def deregister(supervisor: Supervisor, context: RdsContext, parameters: Pa
     if not is_target:
         raise AwsError("DBProxyTargetNotFoundFault", "That is not the proxy's target.")
     context.records.put(replace(group, target="", updated_at=context.clock()))
+    context.changed.set()
     return {}
 
 
@@ -90,15 +91,14 @@ async def describe_all(
     inventory = await context.inventory()
     proxy, group = _find(context, parameters)
     cluster = group.cluster(inventory)
-    return {"Targets": _targets(cluster, _health(supervisor, proxy, cluster)) if cluster else []}
+    return {"Targets": _targets(cluster, _health(supervisor, proxy)) if cluster else []}
 
 
-def _health(supervisor: Supervisor, proxy: DbProxy, cluster: Cluster) -> Result:
-    """A target's TargetHealth, from the proxy's last login. A paused cluster is not resumed."""
+def _health(supervisor: Supervisor, proxy: DbProxy) -> Result:
+    """A target's TargetHealth, from the proxy's last login."""
     report = supervisor.report_of(proxy) or ProxyReport()
     if report.health == ProxyReport.UNCHECKED:
-        is_paused = cluster.spec.power == ClusterSpec.PAUSED
-        return {"State": "AVAILABLE" if is_paused else "REGISTERING"}
+        return {"State": "REGISTERING"}
     if report.health == ProxyReport.AVAILABLE:
         return {"State": "AVAILABLE"}
     why = " ".join([report.health_detail, *supervisor.problems_of(proxy)[:1]])

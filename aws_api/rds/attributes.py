@@ -62,6 +62,8 @@ class ClusterFields(ResourceFields):
     """The cluster's DatabaseName; None to inherit that of the cluster's source."""
     set_up_at: float = 0.0
     branch: BranchFields | None = None
+    has_proxy: bool = False
+    """Whether the cluster is the target of an RDS Proxy, and so never pauses."""
     upgraded_options: Mapping[str, Any] = field(default_factory=dict)
     """The cluster options that are postponed until a major version upgrade, to the EngineVersion
     among them, is complete.

@@ -1,11 +1,12 @@
 """The engine versions and instance classes that Aurora has had, for the majors that Boreal runs.
 
 They are those of AWS's own tools in January 2027: cfn-lint 1.65, and for versions also the CDK
-2.275. Pure.
+2.275. AWS keeps adding to both, so only the gaps below the newest are known not to exist. Pure.
 """
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 from aws_api.rds.inventory import Inventory
@@ -54,9 +55,44 @@ CLASSES: Final = {
     )
 }
 """The instance classes by engine. The families r3, r4 and t2 are only for older major versions."""
+_CLASS: Final = re.compile(r"db\.([a-z])([0-9]+)([a-z]*)\..*")
+"""The letter, the generation and the variant of an instance class: r, 6 and gd in db.r6gd.large."""
 
 
-def known_versions(inventory: Inventory) -> frozenset[str]:
+def may_have_class(engine: str, name: str) -> bool:
+    """Whether an Aurora engine has an instance class, or may have got its family since.
+
+    That is a later generation of a variant, such as r8i after r7i, or of the whole letter.
+    """
+    if name in CLASSES[engine] or not (asked := _CLASS.fullmatch(name)):
+        return name in CLASSES[engine]
+    of_letter = [x for x in map(_CLASS.fullmatch, CLASSES[engine]) if x and x[1] == asked[1]]
+    # r5 and t3 have no successors without a variant: db.r6.large is a misspelling.
+    of_variant = [each for each in of_letter if each[3] and each[3] == asked[3]]
+    generations = [int(each[2]) for each in of_variant or of_letter]
+    return bool(generations) and int(asked[2]) > max(generations)
+
+
+def may_have_version(inventory: Inventory, version: str) -> bool:
+    """Whether Aurora or this fleet has a version that Boreal can run, or Aurora may have got it
+    since: it is newer than all of its series, such as 17 or 3.10, or of a newer series.
+    """
+    if version in _known_versions(inventory):
+        return True
+    series, _, last = version.rpartition(".")
+    if series in _LAST_NUMBERS:
+        return last.isdecimal() and int(last) > max(_LAST_NUMBERS[series])
+    asked = numbers_of(version)
+    siblings = [each for each in map(numbers_of, _LAST_NUMBERS) if each[:2] == asked[:2]]
+    return bool(siblings) and asked > max(siblings)
+
+
+def numbers_of(version: str) -> tuple[int, ...]:
+    """The numbers in an EngineVersion, by which versions are ordered."""
+    return tuple(map(int, re.findall(r"[0-9]{1,4}", version)))
+
+
+def _known_versions(inventory: Inventory) -> frozenset[str]:
     """Aurora's versions, and those that this fleet has a build of, runs or reports."""
     databases = [*inventory.clusters.values(), *inventory.snapshots.values()]
     return VERSIONS.union(

@@ -58,7 +58,7 @@ async def _back_up(
     times = [each.created_at for each in (cluster, *taken)]
     if days and all(abs(context.clock() - each) >= _DAY_S for each in times):
         spec = snapshot_spec(context, inventory, cluster, "%Y-%m-%d-%H-%M")
-        await provisioning.create_snapshot(context, spec)
+        await provisioning.create_snapshot(context, spec, cluster)
 
 
 def snapshot_spec(

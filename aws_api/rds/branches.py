@@ -8,7 +8,7 @@ import secrets
 from typing import Final, NoReturn
 
 from aws_api import names, tags
-from aws_api.rds import describe, instances, options, provisioning
+from aws_api.rds import describe, instances, master_user, options, provisioning
 from aws_api.rds.attributes import BranchFields, fields_of
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches
@@ -94,12 +94,15 @@ async def create(context: RdsContext, parameters: Parameters) -> Result:
                 parameters[_NAME], root.resource_id, source.resource_id, expires_at
             ),
         )
-        spec.origin.CopyFrom(provisioning.origin_of(source))
+        provisioning.set_origin(spec, source, provisioning.origin_of(source))
+        pending = master_user.pending_in(context, source)
 
         async def add(cluster: Cluster) -> None:
             await instances.add(context, cluster, identifier, {"DBInstanceClass": SERVERLESS})
 
-        await provisioning.create_cluster(context, spec, then=add)
+        await provisioning.create_cluster(
+            context, spec, pending.credentials, needs_setup=pending.needs_setup, then=add
+        )
     inventory = await context.inventory()
     return {"Branch": _describe(context, inventory, _find(inventory, root, parameters[_NAME]))}
 
@@ -115,7 +118,6 @@ def _check_root(context: RdsContext, inventory: Inventory, root: Cluster, name: 
             "copy-on-write makes a clone.",
         )
     context.check_status(root, AVAILABLE)
-    provisioning.check_data(root)
     taken = [fields.name.lower() for _, fields in _branches(inventory, root)]
     if name.lower() in taken:
         raise AwsError("BranchAlreadyExistsFault", f"{root.name} has a branch {name} already.")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from copy import deepcopy
 from dataclasses import replace
 from typing import Any, Final
@@ -96,7 +96,7 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
     cluster = inventory.cluster(parameters[_NAME])
     context.check_status(cluster, AVAILABLE, STOPPED)
     name = _new_name(inventory, cluster, parameters)
-    handled = {_NAME, NEW_NAME, "RotateMasterUserPassword", _INSTANCES_GROUP}
+    handled = {_NAME, NEW_NAME, "Port", "RotateMasterUserPassword", _INSTANCES_GROUP}
     handled |= {*master_user.PARAMETERS, *monitoring.PARAMETERS}
     given = options.accept(parameters, options.CLUSTER, handled)
     upgrade = maintenance.requested_upgrade(inventory, cluster, parameters)
@@ -122,6 +122,7 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
 
     # Before the group is applied.
     require_monitoring_role(context, dependent(cluster.spec), *(x.name for x in cluster.instances))
+    await _change_port(context, cluster, parameters.get("Port"))
     if options.CLUSTER_GROUP in given or changed.family is not cluster.family:
         await replace_group(context, cluster, changed)
     if upgrade:
@@ -142,6 +143,26 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
     cluster = await context.update(cluster, change)
     master_user.follow_rename(context, cluster)
     return await _finish_change(context, cluster, credentials)
+
+
+async def _change_port(context: RdsContext, cluster: Cluster, port: int | None) -> None:
+    """Move a cluster's endpoints to another port, and restart its instances, at once as on AWS.
+
+    Raises BadUsage or AwsError if the port cannot be had.
+    """
+    if not port or (port == cluster.state.placement.port and cluster.spec.port in {0, port}):
+        return
+
+    def change(spec: ClusterSpec) -> None:
+        spec.port = port
+        instances.restart_all(context, spec, "modifying")
+
+    changed = await context.update(cluster, change)
+    with suppress(TimeoutError):  # the control plane goes on
+        async with asyncio.timeout(_MODIFIED_WITHIN_S):
+            applied = await context.control.catalog.wait(changed.spec, bool, "the new port")
+        if applied.spec.port != port:  # Docker tells that only when the port is published
+            raise AwsError("InvalidParameterValue", f"Port {port} is taken. Choose another one.")
 
 
 async def _finish_change(
@@ -240,13 +261,17 @@ async def delete(context: RdsContext, parameters: Parameters) -> Result:
     branches.check_no_branches(inventory, cluster, "InvalidDBClusterStateFault")
     shown = await describe.cluster(context, cluster)
     last = _last_snapshots(context, inventory, cluster, parameters)
-    for each in last[1:]:  # the catalog takes only one after the last commit
-        await provisioning.create_snapshot(context, each)
+    # The catalog takes only one, after the last commit, and none without a volume.
+    final = last.pop(0) if last and not cluster.is_empty else None
+    for each in last:
+        await provisioning.create_snapshot(context, each, cluster)
     spec, delete_backups = cluster.spec, parameters.get("DeleteAutomatedBackups", True)
     has_backup = spec.backup_retention_days or inventory.archived_as(cluster)
     uid = spec.uid if delete_backups and has_backup else ""
-    with provisioning.private_record(context, spec, delete_backups=delete_backups, backup_uid=uid):
-        final = last[0] if last else None
+    with (
+        provisioning.private_record(context, spec, delete_backups=delete_backups, backup_uid=uid),
+        provisioning.snapshot_record(context, final, cluster) if final else nullcontext(),
+    ):
         await context.control.catalog.delete(spec.name, uid=spec.uid, final_snapshot=final)
     return {"DBCluster": {**shown, "Status": DELETING}}
 
@@ -257,7 +282,11 @@ def _last_snapshots(
     """The snapshots that a deletion takes."""
     last = []
     if given := parameters.get("FinalDBSnapshotIdentifier"):
-        provisioning.check_data(cluster)
+        if not (cluster.state.volume_id or cluster.is_empty):
+            raise AwsError(
+                "InvalidDBClusterStateFault",
+                f"DB cluster {cluster.name} has no data yet. Wait for it, or SkipFinalSnapshot.",
+            )
         name = names.new_identifier("DBClusterSnapshotIdentifier", given)
         last.append(provisioning.snapshot_spec(context, inventory, cluster, name))
     if not parameters.get("DeleteAutomatedBackups", True) and cluster.state.volume_id:

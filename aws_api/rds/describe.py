@@ -368,6 +368,7 @@ def snapshot(context: RdsContext, record: Snapshot) -> dict[str, Any]:
         "EngineMode": "provisioned",
         "Port": 0,
         "StorageEncrypted": record.options["StorageEncrypted"],
+        "KmsKeyId": record.options.get("KmsKeyId"),
         "AvailabilityZones": zones(context),
     }
 

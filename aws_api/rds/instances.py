@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from aws_api import names
 from aws_api.engines.interface import Engine
-from aws_api.rds import describe, monitoring, options, sizes, validation
+from aws_api.rds import cluster_options, describe, monitoring, options, sizes
 from aws_api.rds.attributes import (
     Transition,
     options_of,
@@ -30,7 +30,6 @@ from aws_api.rds.resources import (
     AVAILABLE,
     DELETING,
     SERVERLESS,
-    STOPPED,
     UPGRADING,
     Cluster,
     Instance,
@@ -45,14 +44,6 @@ from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
 
 _NAME: Final = "DBInstanceIdentifier"
 NEW_NAME: Final = "NewDBInstanceIdentifier"
-_CLUSTER_OPTIONS: Final = frozenset(
-    {
-        *("BackupRetentionPeriod", "PreferredBackupWindow", "DBSubnetGroupName"),
-        *("VpcSecurityGroupIds", "StorageEncrypted", "KmsKeyId", "EngineVersion"),
-        *("EnableIAMDatabaseAuthentication", "StorageType"),
-    }
-)
-"""The cluster's options whose values a call for an instance may repeat, but not change."""
 
 
 def accept(context: RdsContext, cluster: Cluster, parameters: Parameters) -> dict[str, Any]:
@@ -61,18 +52,9 @@ def accept(context: RdsContext, cluster: Cluster, parameters: Parameters) -> dic
     Raises AwsError.
     """
     handled = {_NAME, "DBClusterIdentifier", "Engine", "LicenseModel", "Tags", "TagSpecifications"}
-    handled |= {NEW_NAME, *_CLUSTER_OPTIONS, *monitoring.PARAMETERS}
+    handled |= {NEW_NAME, *cluster_options.PARAMETERS, *monitoring.PARAMETERS}
     given = options.accept(parameters, options.INSTANCE, handled)
     _check_engine(cluster.instance_engine, parameters)
-    for name in _CLUSTER_OPTIONS & parameters.keys():
-        stored = options.RESPONSE_NAMES.get(name, name)
-        value = validation.normalize(name, parameters[name])
-        if cluster.options.get(stored, value) != value:
-            raise AwsError(
-                "InvalidParameterCombination",
-                f"The requested DB Instance will be a member of a DB Cluster. Set {name} for the "
-                "DB Cluster.",
-            )
     if options.INSTANCE_GROUP in given:
         check_group(context, INSTANCE, given[options.INSTANCE_GROUP], cluster.instance_family)
     chosen = given.get("DBInstanceClass")
@@ -157,6 +139,7 @@ def free_name(inventory: Inventory, given: str) -> str:
 
 async def add(context: RdsContext, cluster: Cluster, name: str, parameters: Parameters) -> Instance:
     """Give a cluster an instance with the parameters of CreateDBInstance. Raises AwsError."""
+    cluster_options.check_new(cluster, parameters)
     given = accept(context, cluster, parameters)
     new = new_spec(name, cluster.options, given)
     if cluster.options.get(monitoring.INTERVAL):
@@ -174,12 +157,10 @@ async def add(context: RdsContext, cluster: Cluster, name: str, parameters: Para
     return next(each for each in reversed(cluster.instances) if each.name == name)
 
 
-def new_spec(
-    name: str, cluster_options: Mapping[str, Any], given: Mapping[str, Any]
-) -> InstanceSpec:
+def new_spec(name: str, of_cluster: Mapping[str, Any], given: Mapping[str, Any]) -> InstanceSpec:
     """The spec of a new instance with these options. The catalog chooses its name there."""
     spec = InstanceSpec(tier=given.get("PromotionTier", DEFAULT_TIER))
-    sizes.set_class(spec, given["DBInstanceClass"], cluster_options)
+    sizes.set_class(spec, given["DBInstanceClass"], of_cluster)
     set_fields(spec, name=name, resource_id=names.resource_id("db"), options=given)
     return spec
 
@@ -223,21 +204,28 @@ def _restart(context: RdsContext, spec: InstanceSpec, status: str) -> None:
 def restart_for_version(context: RdsContext, spec: ClusterSpec, former: str) -> None:
     """Mark a cluster's instances for a restart unless its Aurora MySQL version is `former`."""
     before, now = (each or aurora_versions.NEWEST for each in (former, aurora_version_of(spec)))
-    if spec.power == ClusterSpec.RUNNING and before != now:
-        for instance in spec.instances:
-            if not (instance.external or instance.deleting):
-                _restart(context, instance, UPGRADING)
+    if before != now:
+        restart_all(context, spec, UPGRADING)
+
+
+def restart_all(context: RdsContext, spec: ClusterSpec, status: str) -> None:
+    """Mark a running cluster's instances for a restart, during which they have `status`."""
+    for instance in spec.instances if spec.power == ClusterSpec.RUNNING else ():
+        if not (instance.external or instance.deleting):
+            _restart(context, instance, status)
 
 
 async def modify(context: RdsContext, parameters: Parameters) -> Result:
-    """Handle ModifyDBInstance. Another class or identifier restarts the instance, as on Aurora."""
+    """Change an instance whose status the caller has checked. Another class or identifier restarts
+    it, as on Aurora.
+    """
     async with context.naming_lock if NEW_NAME in parameters else nullcontext():
         return await _modify(context, parameters)
 
 
 async def _modify(context: RdsContext, parameters: Parameters) -> Result:
     instance = await context.instance(parameters[_NAME])
-    check_status(instance, AVAILABLE, STOPPED)
+    cluster_options.check_change(context, instance.cluster, parameters)
     given = accept(context, instance.cluster, parameters)
     name = parameters.get(NEW_NAME, instance.name).lower()
     if name != instance.name:

@@ -17,7 +17,7 @@ from aws_api.engines.interface import MasterUser, WrongPassword
 from aws_api.rds.attributes import set_fields
 from aws_api.rds.context import RdsContext
 from aws_api.rds.inventory import Inventory
-from aws_api.rds.resources import Cluster
+from aws_api.rds.resources import Cluster, Database
 from aws_api.records import Private, Records, Secret
 from aws_api.secrets import store
 from aws_api.wire.errors import AwsError
@@ -55,6 +55,23 @@ class Credentials:
     """The key to report for a new secret."""
     authentication: str = ""
     """The new `AUTHENTICATION`; empty to leave it unchanged."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Pending:
+    """What a database has yet to get, and so do its copies. The fields are those of `Private`."""
+
+    password: str = field(default="", repr=False)
+    authentication: str = ""
+    needs_setup: bool = False
+
+    def __bool__(self) -> bool:
+        return bool(self.password or self.authentication or self.needs_setup)
+
+    @property
+    def credentials(self) -> Credentials:
+        """The credentials for a cluster that is made from the database. It gets no secret."""
+        return Credentials(password=self.password, authentication=self.authentication)
 
 
 def new_password() -> str:
@@ -210,8 +227,16 @@ def _password_history(
 
 def is_pending(context: RdsContext, cluster: Cluster) -> bool:
     """Whether the cluster still lacks the master user, its database or its way to log in."""
-    private = context.private(cluster.key)
-    return private.needs_setup or bool(private.password or private.authentication)
+    return bool(pending_in(context, cluster))
+
+
+def pending_in(context: RdsContext, database: Database) -> Pending:
+    """What a cluster or a snapshot lacks of its master user. A snapshot may be a linked fleet's."""
+    records = context.account.records() if database.spec.snapshot else context.records
+    found = records.get(Private, database.key) or Private(name=database.key)
+    return Pending(
+        password=found.password, authentication=found.authentication, needs_setup=found.needs_setup
+    )
 
 
 async def reconcile(context: RdsContext, cluster: Cluster) -> bool:

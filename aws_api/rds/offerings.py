@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 from aws_api import engines
 from aws_api.engines.interface import Engine, Family
 from aws_api.rds import describe, storage_types
-from aws_api.rds.aurora_releases import CLASSES, known_versions
+from aws_api.rds.aurora_releases import CLASSES, may_have_class, may_have_version
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.inventory import Inventory
 from aws_api.rds.maintenance import newer_builds, stands_for_postgis
 from aws_api.rds.roles import FEATURES
 from aws_api.rds.validation import MAXIMUM, MINIMUM
 from boreal.engines import POSTGRES
-from boreal.model.capacity import MAX_ACU
+from boreal.model.capacity import COMMON_MAX_ACU, MAX_ACU
+from boreal.model.instance_class import size_of_class
 
 _RDS_CLASSES: Final = ("db.t4g.micro", "db.t4g.medium", "db.m6g.large", "db.r6g.large")
 
@@ -47,7 +49,7 @@ def _offered(parameters: Parameters) -> Sequence[Engine]:
 def _existence(context: RdsContext, inventory: Inventory, engine: Engine) -> Callable[[str], bool]:
     """A function that says whether a new database may have a version that Boreal can run."""
     if engine.is_aurora and context.like_aurora():
-        return known_versions(inventory).__contains__
+        return partial(may_have_version, inventory)
     return lambda _: True
 
 
@@ -85,6 +87,7 @@ def _upgrade_targets(
 
 
 def _version(engine: Engine, family: Family, version: str, targets: list[Result]) -> Result:
+    capacity = {MINIMUM: 0, MAXIMUM: MAX_ACU if engine.catalog_name == POSTGRES else COMMON_MAX_ACU}
     return {
         "Engine": engine.name,
         "EngineVersion": version,
@@ -93,7 +96,7 @@ def _version(engine: Engine, family: Family, version: str, targets: list[Result]
         "DBEngineDescription": f"Boreal: {engine.product} on a log-structured volume",
         "DBEngineVersionDescription": f"{family.runs}, whichever {family.major} is asked for",
         "ValidUpgradeTarget": targets,
-        "ServerlessV2FeaturesSupport": {MINIMUM: 0, MAXIMUM: MAX_ACU} if engine.is_aurora else None,
+        "ServerlessV2FeaturesSupport": capacity if engine.is_aurora else None,
         "SupportedEngineModes": ["provisioned"],
         "SupportsReadReplica": True,
         "SupportsGlobalDatabases": engine.is_aurora,
@@ -103,6 +106,15 @@ def _version(engine: Engine, family: Family, version: str, targets: list[Result]
         "ExportableLogTypes": engine.log_types,
         "Status": "available",
     }
+
+
+def _classes(engine: Engine, asked: str | None) -> Sequence[str]:
+    """An engine's listed instance classes, or else the one that is `asked` for if it may exist."""
+    listed = CLASSES.get(engine.name, _RDS_CLASSES)
+    if asked is None:
+        return listed
+    is_newer = engine.is_aurora and size_of_class(asked) and may_have_class(engine.name, asked)
+    return [asked] if asked in listed or is_newer else []
 
 
 async def orderable(context: RdsContext, parameters: Parameters) -> Result:
@@ -135,8 +147,7 @@ async def orderable(context: RdsContext, parameters: Parameters) -> Result:
                 parameters.get("EngineVersion", engine.default_version)
             )
             and any(_matching(f, parameters.get("EngineVersion", f.major)) for f in engine.families)
-            for each in CLASSES.get(engine.name, _RDS_CLASSES)
-            if parameters.get("DBInstanceClass", each) == each
+            for each in _classes(engine, parameters.get("DBInstanceClass"))
             for storage_type in (
                 storage_types.OF_AURORA if engine.is_aurora else storage_types.OF_RDS
             )

@@ -9,7 +9,8 @@ from __future__ import annotations
 import os
 import secrets
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from dataclasses import asdict
 from typing import Any, Final
 
 from aws_api import engines, names
@@ -26,6 +27,7 @@ from aws_api.rds import (
 )
 from aws_api.rds.attributes import (
     fields_of,
+    options_of,
     set_fields,
     set_options,
 )
@@ -43,8 +45,9 @@ from aws_api.rds.refusals import require_monitoring_role, require_runtime
 from aws_api.rds.resources import Cluster, Database, key_of
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
+from boreal.engines.versions import ask_for_build
 from boreal.errors import BadUsage
-from boreal.model.password_salt import new_salt, set_salt
+from boreal.model.password_salt import complete_salt, new_salt, set_salt
 from boreal.names import FIRST
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Origin
 
@@ -85,15 +88,6 @@ def upgraded_family(source: Database, given: Mapping[str, Any]) -> Family:
             f"Cannot upgrade {engine.name} from {present} to {given['EngineVersion']}",
         )
     return family
-
-
-def check_data(cluster: Cluster) -> None:
-    """Raise AwsError if the cluster has no volume to copy yet."""
-    if not cluster.state.volume_id:
-        raise AwsError(
-            "InvalidDBClusterStateFault",
-            f"DB cluster {cluster.name} has no data yet: its first DB instance makes the database.",
-        )
 
 
 def store_options(spec: ClusterSpec, given: Mapping[str, Any]) -> None:
@@ -180,7 +174,6 @@ def snapshot_spec(
         name=names.snapshot_catalog_name(name),
         engine=source.engine.catalog_name,
         snapshot=True,
-        origin=origin_of(source),
         tags=tags,
     )
     _check_free(inventory, spec)
@@ -195,6 +188,7 @@ def snapshot_spec(
         options=source.options,
         **taken_of(source, spec),
     )
+    set_origin(spec, source, origin_of(source))
     return spec
 
 
@@ -203,6 +197,20 @@ def origin_of(source: Database) -> Origin:
     so that it never matches a later one of the same name.
     """
     return Origin(source=source.spec.name, source_uid=source.spec.uid)
+
+
+def set_origin(spec: ClusterSpec, source: Database, origin: Origin) -> None:
+    """Make a new spec, which has its options, begin as the state `origin` of `source`.
+
+    The copy of an empty database has no origin: its first instance makes an equal one.
+    """
+    complete_salt(spec, [source.spec])
+    if not source.is_empty:
+        spec.origin.CopyFrom(origin)
+        return
+    spec.major, spec.locale = source.spec.major, source.spec.locale
+    spec.encrypted = options_of(spec).get("StorageEncrypted", False)
+    ask_for_build(spec, source.spec.build.source)
 
 
 def _check_free(inventory: Inventory, spec: ClusterSpec) -> None:
@@ -231,6 +239,16 @@ def private_record(context: RdsContext, spec: ClusterSpec, **private: Any) -> It
     finally:
         context.creating.discard(key_of(spec))
         context.changed.set()
+
+
+def snapshot_record(
+    context: RdsContext, spec: ClusterSpec, source: Database
+) -> AbstractContextManager[None]:
+    """Give the snapshot that the `with` block creates what its source's database has yet to get:
+    the master user, or its new password.
+    """
+    pending = master_user.pending_in(context, source)
+    return private_record(context, spec, **asdict(pending)) if pending else nullcontext()
 
 
 async def create_empty(
@@ -282,7 +300,8 @@ async def create_cluster(
         await _create(context, spec)
         cluster = await context.cluster(fields.name)
         try:
-            if spec.HasField("origin") and not spec.origin.HasField("archive"):
+            awaits_settings = spec.origin.HasField("archive") or spec.origin.source_region
+            if spec.HasField("origin") and not awaits_settings:
                 group = cluster.options.get(options.CLUSTER_GROUP, cluster.family.default_group)
                 await check_name_case(context, cluster, group)
             await apply_first_group(context, cluster)
@@ -299,9 +318,10 @@ async def create_cluster(
     return {"DBCluster": shown}
 
 
-async def create_snapshot(context: RdsContext, spec: ClusterSpec) -> Result:
-    """Take a snapshot."""
-    await _create(context, spec)
+async def create_snapshot(context: RdsContext, spec: ClusterSpec, source: Database) -> Result:
+    """Take a snapshot of `source`."""
+    with snapshot_record(context, spec, source):
+        await _create(context, spec)
     snapshot = (await context.inventory()).snapshot(fields_of(spec).name)
     status = "copying" if snapshot.copied_from else "creating"
     return {"DBClusterSnapshot": {**describe.snapshot(context, snapshot), "Status": status}}

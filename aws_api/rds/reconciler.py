@@ -13,6 +13,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final, NoReturn
 
+from aws_api.proxy.auto_pause import mark_target
 from aws_api.rds import backup_deletions, backups, blue_green, major_upgrade, master_user
 from aws_api.rds.attributes import fields_of, set_fields
 from aws_api.rds.context import RdsContext
@@ -106,6 +107,7 @@ async def _reconcile_cluster(context: RdsContext, cluster: Cluster) -> bool:
     await blue_green.exchange_options(context, cluster)
     await _apply_group(context, cluster)
     await follow_instance_groups(context, cluster)
+    await mark_target(context, cluster)
     if cluster.spec.backtrack_window_s != cluster.options.get(_BACKTRACK_WINDOW, 0):
         cluster = await context.update(cluster, _apply_backtrack_window)
     if any(each.transition and not each.transition.since for each in cluster.instances):

@@ -13,7 +13,7 @@ from aws_api.rds.monitoring import Monitoring, effective
 from aws_api.rds.options import SCALING
 from aws_api.rds.validation import MAXIMUM, MINIMUM, PAUSE
 from boreal.client.capacity import PAUSE_AFTER_S
-from boreal.model.capacity import MAX_ACU
+from boreal.model.capacity import COMMON_MAX_ACU
 from boreal.model.instance_class import covering_class, size_of_rds_class
 from boreal.model.instance_size import Size
 from boreal.names import FIRST
@@ -51,7 +51,7 @@ def scaling_of(spec: ClusterSpec) -> dict[str, Any]:
     if spec.HasField("capacity"):
         scaling |= {MINIMUM: spec.capacity.min_acu, MAXIMUM: spec.capacity.max_acu}
     elif spec.pause_after_s:
-        scaling = {MAXIMUM: MAX_ACU, **scaling, MINIMUM: 0}
+        scaling = {MAXIMUM: COMMON_MAX_ACU, **scaling, MINIMUM: 0}
     # Another front end can pause a cluster whose minimum is above 0.
     if spec.pause_after_s and (scaling[MINIMUM] == 0 or spec.pause_after_s != PAUSE_AFTER_S):
         scaling[PAUSE] = spec.pause_after_s
@@ -126,6 +126,13 @@ class Database(Resource):
         return self.engine.family_of(self.options["EngineVersion"])
 
     @property
+    def is_empty(self) -> bool:
+        """Whether the database has no volume because no instance has made one yet. A snapshot that
+        was taken then stays so.
+        """
+        return not (self.archived or self.state.volume_id or self.spec.HasField("origin"))
+
+    @property
     def is_standalone(self) -> bool:
         """Whether the database stands for an RDS instance, or for a DB snapshot of one."""
         return self.name.startswith(names.STANDALONE)
@@ -168,11 +175,12 @@ class Cluster(Database):
 
     @property
     def is_restoring(self) -> bool:
-        """Whether the cluster's volume is still being filled from the archive or another region."""
+        """Whether the cluster's volume is still being filled from the archive, another region or
+        an unencrypted snapshot.
+        """
         origin = self.spec.origin
-        return (
-            bool(origin.HasField("archive") or origin.global_cluster) and not self.state.volume_id
-        )
+        is_filled = origin.HasField("archive") or origin.global_cluster or origin.source_region
+        return bool(is_filled) and not self.state.volume_id
 
     @property
     def is_secondary(self) -> bool:
@@ -223,7 +231,8 @@ class Snapshot(Database):
     @property
     def is_usable(self) -> bool:
         """Whether the snapshot can be restored or deleted, which need not wait for the archive."""
-        return not self.spec.deleting and bool(self.archived or self.state.volume_id)
+        is_complete = self.archived or self.state.volume_id or self.is_empty
+        return not self.spec.deleting and bool(is_complete)
 
     @property
     def status(self) -> str:

@@ -54,7 +54,12 @@ def in_archive(source: Database) -> list[Window]:
 
 
 async def on_nodes(context: RdsContext, cluster: Cluster) -> Window | None:
-    """The window that the storage nodes' history can restore; None if too few have reported it."""
+    """The window that the storage nodes' history can restore; None if too few have reported it.
+
+    An empty cluster has been the same since its creation.
+    """
+    if cluster.is_empty:
+        return _until_now(context, cluster, cluster.created_at * 1000)
     if cluster.archived or not cluster.state.volume_id:
         return None
     try:
@@ -65,11 +70,18 @@ async def on_nodes(context: RdsContext, cluster: Cluster) -> Window | None:
     if not history.oldest_unix_ms:
         return None
     oldest_ms = history.oldest_unix_ms + 1  # the nodes round it
-    if cluster.spec.origin.HasField("archive"):  # earlier states may have another fleet's passwords
+    origin = cluster.spec.origin
+    if (
+        origin.HasField("archive") or origin.source_region
+    ):  # earlier states may have other passwords
         oldest_ms = max(oldest_ms, cluster.spec.created_unix_ms)
+    found = _until_now(context, cluster, oldest_ms)
+    return found and replace(found, is_shortened=history.is_shortened)
+
+
+def _until_now(context: RdsContext, cluster: Cluster, from_ms: float) -> Window | None:
     now_us = math.ceil(context.clock() * 1000) * 1000
-    found = _windows(cluster, [(oldest_ms * 1000, now_us)])
-    return replace(found[0], is_shortened=history.is_shortened) if found else None
+    return next(iter(_windows(cluster, [(round(from_ms) * 1000, now_us)])), None)
 
 
 def merged(nodes: Window | None, archive: Iterable[Window]) -> list[Window]:

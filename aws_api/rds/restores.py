@@ -7,7 +7,8 @@ from dataclasses import replace
 from datetime import datetime
 from typing import Any, Final
 
-from aws_api.rds import monitoring, options, provisioning, restore_windows, snapshots
+from aws_api.rds import master_user, monitoring, options, provisioning, restore_windows, snapshots
+from aws_api.rds.attributes import options_of
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.inventory import Inventory
 from aws_api.rds.refusals import naming_import, require_runtime
@@ -17,7 +18,6 @@ from boreal.client.recovery_target import RecoveryTarget
 from boreal.engines.versions import ask_for_build
 from boreal.errors import BadUsage
 from boreal.model.former_majors import last_build_of, major_at
-from boreal.model.password_salt import complete_salt
 from boreal.rpc.generated.catalog_pb2 import ArchiveOrigin, Origin
 
 _INVALID: Final = "InvalidRestoreFault"
@@ -49,6 +49,8 @@ async def from_snapshot(
             f"restored to {parameters['Engine']}.",
         )
     origin = _in_archive(source) if source.archived else provisioning.origin_of(source)
+    if parameters.get("KmsKeyId") and not (source.archived or source.options["StorageEncrypted"]):
+        origin.source_region = inventory.listing.region  # a branch would share unencrypted pages
     return await _restore(context, inventory, parameters, given, source, origin, then=then)
 
 
@@ -63,6 +65,7 @@ async def to_time(context: RdsContext, parameters: Parameters) -> Result:
     handled |= {"UseLatestRestorableTime", "SourceDbClusterResourceId"}
     given = options.accept(parameters, options.CLUSTER, handled)
     source = _source(context, inventory, parameters)
+    snapshots.check_key(source, parameters)
     *preferred, last = await _origins(context, source, _target(parameters, source))
     for origin in preferred:
         try:
@@ -79,7 +82,6 @@ def _source(context: RdsContext, inventory: Inventory, parameters: Parameters) -
         source = inventory.restorable(parameters.get("SourceDbClusterResourceId", ""))
     if not source.archived:
         context.check_status(source, AVAILABLE, STOPPED)
-        provisioning.check_data(source)
     elif source.spec.deleting:
         raise AwsError(_INVALID, f"The automated backup of {source.name} is being deleted.")
     return source
@@ -165,7 +167,7 @@ async def _restore(
             "it without EngineVersion, and then upgrade the new DB cluster with ModifyDBCluster.",
         )
     inherited = {name: source.options[name] for name in _INHERITED if source.options.get(name)}
-    encryption = snapshots.encryption(context, source, parameters)
+    encryption = snapshots.encryption(parameters)
     database = parameters.get("DatabaseName") or source.database
     spec = provisioning.cluster_spec(
         context,
@@ -176,12 +178,15 @@ async def _restore(
         master_username=source.master_username,
         database=database,
     )
-    spec.origin.CopyFrom(origin)
-    complete_salt(spec, [source.spec])
-    if origin.HasField("archive"):
+    provisioning.set_origin(spec, source, origin)
+    if origin.HasField("archive") or origin.source_region:
         ask_for_build(spec, last_build_of(source.spec, spec.major))
         backup = inventory.archived_as(source)  # a fleet may encrypt all of its clusters
-        encrypted = backup.master_key if backup else source.options["StorageEncrypted"]
-        spec.encrypted = bool(encrypted or (source.archived and encryption))
-    needs_setup = database != source.database
-    return await provisioning.create_cluster(context, spec, needs_setup=needs_setup, then=then)
+        is_described = options_of(spec).get("StorageEncrypted")
+        spec.encrypted = bool(is_described or (backup and backup.master_key))
+    is_present = source.is_empty or not origin.unix_us
+    pending = master_user.pending_in(context, source) if is_present else master_user.Pending()
+    needs_setup = pending.needs_setup or database != source.database
+    return await provisioning.create_cluster(
+        context, spec, pending.credentials, needs_setup=needs_setup, then=then
+    )

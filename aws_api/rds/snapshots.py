@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from aws_api import names
-from aws_api.rds import backups, describe, options, provisioning
+from aws_api.rds import backups, describe, master_user, options, provisioning
 from aws_api.rds.attributes import set_fields, set_options
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches
@@ -24,10 +24,9 @@ async def create(context: RdsContext, parameters: Parameters) -> Result:
     inventory = await context.inventory_with_archive()
     cluster = inventory.cluster(parameters["DBClusterIdentifier"])
     context.check_status(cluster, AVAILABLE, STOPPED)
-    provisioning.check_data(cluster)
     name, tags = names.new_identifier(_NAME, parameters[_NAME]), given_tags(parameters) or None
     spec = provisioning.snapshot_spec(context, inventory, cluster, name, tags=tags)
-    return await provisioning.create_snapshot(context, spec)
+    return await provisioning.create_snapshot(context, spec, cluster)
 
 
 async def copy(context: RdsContext, parameters: Parameters) -> Result:
@@ -40,15 +39,22 @@ async def copy(context: RdsContext, parameters: Parameters) -> Result:
     of_source = await lookup.inventory_of(context, region) if region else inventory
     source = usable(of_source.snapshot(parameters[source_name]))
     require_in_catalog(source, "copied")
-    encrypted = encryption(context, source, parameters)
+    check_key(source, parameters)
     name = names.new_identifier(target_name, parameters[target_name])
     tags = given_tags(parameters) or (dict(source.spec.tags) if parameters.get("CopyTags") else {})
     spec = provisioning.snapshot_spec(context, inventory, source, name, tags=tags)
-    set_options(spec, encrypted)
+    set_options(spec, encryption(parameters))
     if region:
-        spec.origin.source_region, spec.encrypted = region, source.spec.encrypted
         set_fields(spec, copied_from=names.arn(region, "cluster-snapshot", source.name))
-    return await provisioning.create_snapshot(context, spec)
+        if not source.is_empty:
+            spec.origin.source_region, spec.encrypted = region, source.options["StorageEncrypted"]
+        elif not master_user.pending_in(context, source):
+            raise AwsError(
+                _INVALID_STATE,
+                f"{source.name} was taken before its DB cluster had an instance, so only {region} "
+                "has its master password. Create an instance there, and copy a new snapshot.",
+            )
+    return await provisioning.create_snapshot(context, spec, source)
 
 
 def _source_region(context: RdsContext, parameters: Parameters, given: str) -> str:
@@ -71,22 +77,22 @@ def usable(snapshot: Snapshot) -> Snapshot:
     return snapshot
 
 
-def encryption(context: RdsContext, source: Database, parameters: Parameters) -> dict[str, Any]:
-    """The encryption options for a copy or restore of `source`; empty unless the call gives a
-    `KmsKeyId`.
-
-    Raises AwsError if the result would share unencrypted pages with its source.
+def check_key(source: Database, parameters: Parameters) -> None:
+    """Raise AwsError if a clone, a point-in-time restore or a snapshot's copy has a `KmsKeyId`
+    although its source is not encrypted. As on AWS, only the restore of a snapshot encrypts.
     """
-    if not parameters.get("KmsKeyId"):
-        return {}
-    if not (source.archived or source.options["StorageEncrypted"]):
+    if parameters.get("KmsKeyId") and not source.options["StorageEncrypted"]:
         raise AwsError(
             "InvalidParameterCombination",
-            f"{source.name} is not encrypted, and a copy shares its pages. Leave KmsKeyId out, or "
-            "create a cluster with StorageEncrypted and move the data there with "
-            f"{source.engine.dump_tool}.",
+            f"{source.name} is not encrypted. Leave KmsKeyId out. To encrypt its data, restore a "
+            "snapshot with RestoreDBClusterFromSnapshot and KmsKeyId.",
         )
-    return {"StorageEncrypted": True, "KmsKeyId": parameters["KmsKeyId"]}
+
+
+def encryption(parameters: Parameters) -> dict[str, Any]:
+    """The encryption options that a copy or a restore asks for; empty without a `KmsKeyId`."""
+    key = parameters.get("KmsKeyId")
+    return {"StorageEncrypted": True, "KmsKeyId": key} if key else {}
 
 
 async def attributes(context: RdsContext, parameters: Parameters) -> Result:

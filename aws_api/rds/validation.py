@@ -13,7 +13,7 @@ from aws_api import names
 from aws_api.rds import storage_types
 from aws_api.wire.errors import AwsError
 from boreal.errors import BadUsage
-from boreal.model.capacity import MAX_ACU, STEP_ACU, CapacityRange
+from boreal.model.capacity import COMMON_MAX_ACU, MAX_ACU, STEP_ACU, CapacityRange
 from boreal.model.maintenance import Window
 from boreal.names import MAX_BACKTRACK_WINDOW_S
 
@@ -130,10 +130,10 @@ def _invalid(message: str) -> AwsError:
 
 
 def capacity_range(scaling: Mapping[str, Any]) -> CapacityRange:
-    """The range of a ServerlessV2ScalingConfiguration. A bound that is left out is the widest."""
-    return CapacityRange(
-        min_acu=scaling.get(MINIMUM, STEP_ACU), max_acu=scaling.get(MAXIMUM, MAX_ACU)
-    )
+    """The range of a ServerlessV2ScalingConfiguration. A bound that is left out is a wide one."""
+    least = scaling.get(MINIMUM, STEP_ACU)
+    most = COMMON_MAX_ACU if least <= COMMON_MAX_ACU else MAX_ACU
+    return CapacityRange(min_acu=least, max_acu=scaling.get(MAXIMUM, most))
 
 
 def _capacity(given: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -9,12 +9,13 @@ from typing import Final
 
 from aws_api import engines
 from aws_api.rds.attributes import fields_of, options_of
-from aws_api.rds.aurora_releases import CLASSES, known_versions
+from aws_api.rds.aurora_releases import CLASSES, may_have_class, may_have_version, numbers_of
 from aws_api.rds.options import SCALING, WINDOW
 from aws_api.rds.resources import DELETING, STOPPED
-from aws_api.rds.validation import MINIMUM, PAUSE
+from aws_api.rds.validation import MAXIMUM, MINIMUM, PAUSE
 from aws_api.refusals.rule import COMBINATION, VALUE, Request, Rule, outside, unlike
 from aws_api.refusals.sources import AURORA_GUIDE, CFN_LINT, rds_call, report
+from boreal.model.capacity import COMMON_MAX_ACU
 from boreal.model.instance_class import size_of_class
 
 _POSTGRES: Final = "aurora-postgresql"
@@ -31,13 +32,9 @@ _LIFECYCLES: Final = (
 )
 
 
-def _numbers(version: str) -> tuple[int, ...]:
-    return tuple(map(int, re.findall(r"[0-9]{1,4}", version)))
-
-
 def _is_older(version: str, other: tuple[int, ...]) -> bool:
     """Whether a version is older than another. An incomplete one is not older than its releases."""
-    own = _numbers(version)
+    own = numbers_of(version)
     return own[: len(other)] < other[: len(own)]
 
 
@@ -50,7 +47,7 @@ def _unknown_version(request: Request) -> str:
         families = (x for each in engines.ENGINES for x in each.families)
         # The handlers refuse a version that Boreal cannot run.
         can_run = any(each.accepted.fullmatch(version) for each in families)
-        if can_run and version not in known_versions(request.inventory):
+        if can_run and not may_have_version(request.inventory, version):
             return str(version)
     return ""
 
@@ -59,7 +56,7 @@ def _downgrade(request: Request) -> str:
     present = request.stored.get("EngineVersion", "")
     for asked in request.values("EngineVersion"):
         is_minor = request.cluster and request.cluster.family.accepted.fullmatch(asked)
-        if is_minor and _is_older(asked, _numbers(present)):
+        if is_minor and _is_older(asked, numbers_of(present)):
             return f"{request.engine} from {present} to {asked}"
     return ""
 
@@ -67,9 +64,15 @@ def _downgrade(request: Request) -> str:
 def _unknown_class(request: Request) -> str:
     for name in request.values("DBInstanceClass", "TargetDBInstanceClass"):
         # The handlers refuse a class without a size.
-        if size_of_class(name) and name not in CLASSES.get(request.engine, (name,)):
+        is_of_aurora = size_of_class(name) and request.engine in CLASSES
+        if is_of_aurora and not may_have_class(request.engine, name):
             return f"DBInstanceClass={name}, Engine={request.engine}"
     return ""
+
+
+def _large_for_mysql(request: Request) -> bool:
+    maxima = request.values(f"{SCALING}.{MAXIMUM}")
+    return request.engine == "aurora-mysql" and any(each > COMMON_MAX_ACU for each in maxima)
 
 
 def _pause_above_zero(request: Request) -> bool:
@@ -147,7 +150,7 @@ REFUSALS: Final = (
         source=f"{AURORA_GUIDE}/aurora-cluster-stop-start.html",
     ),
     Rule(
-        what="An engine version that Aurora never had, such as 16.7, unless the fleet has it",
+        what="An engine version that Aurora has skipped, such as 16.7, unless the fleet has it",
         calls=f"{_CLUSTER_CALLS}|rds:(Create|Modify)GlobalCluster|rds:CreateBlueGreenDeployment",
         when=_unknown_version,
         code=COMBINATION,
@@ -171,6 +174,14 @@ REFUSALS: Final = (
         message="RDS does not support creating a DB instance with the following combination: {}. "
         "DescribeOrderableDBInstanceOptions lists the classes.",
         source=CFN_LINT,
+    ),
+    Rule(
+        what=f"A `MaxCapacity` above {COMMON_MAX_ACU} for MySQL",
+        calls=_CLUSTER_CALLS,
+        when=_large_for_mysql,
+        code=VALUE,
+        message=f"Aurora MySQL has at most {COMMON_MAX_ACU} ACUs. Lower MaxCapacity.",
+        source=rds_call("ServerlessV2ScalingConfiguration"),
     ),
     Rule(
         what="`SecondsUntilAutoPause` with a `MinCapacity` above 0",

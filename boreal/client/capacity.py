@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from boreal.model.capacity import CapacityRange, size_of
+from boreal.model.identifiers import has_proxy
 from boreal.names import DEFAULT_TIER
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, ClusterState, InstanceSize, InstanceSpec
 
@@ -35,6 +36,8 @@ def why_never_paused(spec: ClusterSpec) -> str:
     """Why the cluster's spec keeps it from pausing when it is idle; empty if it does not."""
     if spec.integrations:  # as on Aurora
         return "the source of an integration never pauses"
+    if has_proxy(spec):  # likewise
+        return "the target of an RDS Proxy never pauses"
     return "" if spec.pause_after_s else "the cluster's auto-pause is off"
 
 

@@ -12,7 +12,10 @@ from boreal.model.instance_size import Size
 
 STEP_ACU: Final = 0.5
 """The step in which capacity changes, which is also the least capacity of a running instance."""
-MAX_ACU: Final = 256
+MAX_ACU: Final = 384
+"""The largest capacity, which is Aurora PostgreSQL's."""
+COMMON_MAX_ACU: Final = 256
+"""The largest capacity that both of Aurora's engines have. It stands for "no limit" in reports."""
 ACU_CPUS, ACU_MIB = 0.25, 2048
 """The CPUs and the memory of one ACU. AWS states only the memory; the CPUs are in the proportion of
 the r classes.

@@ -52,6 +52,11 @@ def is_set_up(spec: ClusterSpec) -> bool:
     return not is_empty or bool(_aws_fields(spec).get("set_up_at"))
 
 
+def has_proxy(spec: ClusterSpec) -> bool:
+    """Whether the AWS API has made a cluster the target of an RDS Proxy."""
+    return _aws_fields(spec).get("has_proxy") is True
+
+
 def has_iam_authentication(spec: ClusterSpec) -> bool:
     """Whether IAM database authentication has been enabled for a cluster through the AWS API."""
     return _options(spec).get("IAMDatabaseAuthenticationEnabled") is True

@@ -9,9 +9,9 @@ from typing import Final
 from boreal.model.instance_size import Size
 
 _NAME: Final = re.compile(r"db\.([a-z0-9]+)\.(medium|large|([1-9]\d?)?xlarge)", re.ASCII)
-_AURORAS_FAMILY: Final = re.compile(r"([rtx])\d[a-z]*", re.ASCII)
+_AURORAS_FAMILY: Final = re.compile(r"([rtx])\d{1,2}[a-z]*", re.ASCII)
 _SMALL: Final = re.compile(r"db\.t\d[a-z]*\.(micro|small)", re.ASCII)
-_GENERAL_PURPOSE: Final = re.compile(r"m\d[a-z]*", re.ASCII)
+_GENERAL_PURPOSE: Final = re.compile(r"m\d{1,2}[a-z]*", re.ASCII)
 _MIB_PER_SHARE: Final = {"t": 4096, "r": 8192, "x": 16_384}
 _R6G: Final = ("db.r6g.large", *(f"db.r6g.{n}xlarge" for n in ("", 2, 4, 8, 12, 16)))
 

@@ -25,7 +25,7 @@ def stamp(spec: ClusterSpec, source: ClusterSpec | None, catalog: Catalog, build
         complete_salt(spec, catalog.ancestors(spec))
     if not spec.snapshot:
         choice.follow_fleet(spec, builds.default_for(spec))
-    if spec.snapshot and not spec.backup_retention_days:
+    if spec.snapshot and spec.HasField("origin") and not spec.backup_retention_days:
         has_archive = bool(catalog.first.state.current.archive_url)
         inherited = source.backup_retention_days if source else 0
         spec.backup_retention_days = inherited or int(has_archive)

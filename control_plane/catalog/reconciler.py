@@ -17,6 +17,7 @@ from boreal.client.blue_green import is_deployed, replicating_id
 from boreal.client.capacity import add_instance
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BadUsage, BorealError, NotNow
+from boreal.model.identifiers import has_proxy
 from boreal.model.password_salt import complete_salt
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec, Placement
@@ -34,6 +35,7 @@ from control_plane.catalog.validation import is_branch
 from control_plane.cluster.event_recorder import EventRecorder, format_time
 from control_plane.cluster.events import EventKind
 from control_plane.cluster.membership import Stage
+from control_plane.cluster.view import ReplicaStage
 from control_plane.runtime import Runtime
 
 _UNSETTLED_S: Final = 0.25
@@ -218,9 +220,9 @@ class Reconciler:
         placement = await self._runtime.apply(spec, run)
         self._publish(placement, spec.generation)
         # `boreal down` pauses clusters. The warehouse and a deployment wait for a writer, so no
-        # connection would resume theirs.
-        replicates = spec.integrations or is_deployed(spec)
-        if replicates and spec.power == ClusterSpec.PAUSED and entry.spec is spec:
+        # connection would resume theirs. A cluster may also be paused when it gets a proxy.
+        never_pauses = spec.integrations or is_deployed(spec) or has_proxy(spec)
+        if never_pauses and spec.power == ClusterSpec.PAUSED and entry.spec is spec:
             self._resume()
         if spec.HasField("capacity"):
             reported = (each.status for each in self._service.instances.statuses())
@@ -257,7 +259,7 @@ class Reconciler:
 
     async def _delete(self, spec: ClusterSpec) -> None:
         """Drop a deleted cluster or snapshot from the catalog, unless an instance may still commit
-        or a branch of it is being made.
+        or a branch or a copy of it is being made.
         """
         # The heartbeats of instances that the runtime has seen end need not time out.
         discards = self._runtime.discards(spec)
@@ -267,7 +269,7 @@ class Reconciler:
         if spec.HasField("final_snapshot") and self._service.state.current.volume:
             self._take_final_snapshot(spec.final_snapshot)
         branches = [each for each in self._catalog if self._is_source_of(each)]
-        if any(each.refusal or not (each.spec.deleting or is_created(each)) for each in branches):
+        if any(each.refusal or _needs_source(each) for each in branches):
             return
         if self._awaits_archive(spec):
             return
@@ -342,6 +344,12 @@ class Reconciler:
                 _log.warning("cannot reconcile", cluster=self._entry.spec.name, why=error)
             self._entry.error = error
             self._service.changed.notify()
+
+
+def _needs_source(entry: Entry) -> bool:
+    """Whether an entry is still being branched or copied from its source."""
+    is_copying = entry.spec.origin.source_region and observed(entry).replica is ReplicaStage.SEEDING
+    return not entry.spec.deleting and bool(is_copying or not is_created(entry))
 
 
 def _remove_instance(spec: ClusterSpec, instance: InstanceSpec) -> None:

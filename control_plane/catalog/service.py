@@ -10,6 +10,7 @@ from typing import Any, Final, Protocol
 
 from grpc import aio
 
+from boreal.client.blue_green import is_deployed
 from boreal.client.capacity import RESUME_S, add_instance, scales_to_zero, why_never_paused
 from boreal.concurrency.load_aware_timeout import stretched_s
 from boreal.engines.versions import ask_for_build
@@ -158,6 +159,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             entry.admit(Operation.STOP)
         if request.integrations.keys() - before.integrations.keys():
             entry.admit(Operation.INTEGRATION)
+        _check_port_change(request, before)
         validation.check_change(request, before, entry.service.state.current.replica)
         if entry.service.state.current.membership.stage is not Stage.ALONE:
             validation.check_running(request, before)
@@ -351,6 +353,12 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         source = self.catalog.get(origin.source)
         if source.spec.deleting or origin.source_uid not in {"", source.spec.uid}:
             raise BadUsage(f"the cluster {source.spec.name} has been deleted")
+        has_data = source.spec.HasField("origin") or source.service.state.current.volume
+        if source.spec.snapshot and not has_data:
+            raise BadUsage(
+                f"{source.spec.name} was taken before its cluster had an instance, so only the AWS "
+                "API has its master user; use `aws rds restore-db-cluster-from-snapshot`"
+            )
         if not observed(source).secondary:
             replica = source.service.state.current.replica
             check_promoted(replica, source.spec.name, "a clone or a snapshot")
@@ -397,6 +405,22 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
                     await self._changed.wait()
         except TimeoutError:
             raise NotNow(f"{otherwise}; the control plane keeps trying") from None
+
+
+def _check_port_change(spec: ClusterSpec, before: ClusterSpec) -> None:
+    """Raise BadUsage if the spec changes a port that must stay."""
+    if spec.port == before.port:
+        return
+    if spec.name == FIRST:
+        raise BadUsage(
+            f"the port of {FIRST}, the first cluster, is chosen where its fleet is started: "
+            f"`boreal down && boreal up --port {spec.port}`, or the Compose file or the manifests"
+        )
+    if is_deployed(before):  # green's subscription has blue's address
+        raise BadUsage(
+            f"{spec.name} is a part of a blue/green deployment, which replicates through its port; "
+            "delete the deployment first"
+        )
 
 
 def _set_running(entry: Entry) -> bool:

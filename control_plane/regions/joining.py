@@ -1,4 +1,7 @@
-"""Creates entries whose data is in a linked region: secondaries, and copies of snapshots."""
+"""Creates entries whose data is in a linked region: secondaries, and copies of snapshots.
+
+A snapshot of this region is copied in the same way, to be encrypted.
+"""
 
 from __future__ import annotations
 
@@ -78,14 +81,14 @@ class Joining:
             await self._runtime.ensure_master_key() or self._members.has_master_key
         ):
             raise BadUsage(
-                f"the origin of {spec.name} is encrypted, and {self.region} has no master key; "
+                f"{spec.name} is to be encrypted, and {self.region} has no master key; "
                 "see `boreal docs keys`"
             )
         return spec
 
     async def _resolve_snapshot(self, spec: ClusterSpec) -> None:
         origin = spec.origin
-        if origin.source_region not in self.linked:
+        if origin.source_region not in {self.region, *self.linked}:
             raise BadUsage(
                 f"{self.region} is not linked with {origin.source_region[:40]!r}; see "
                 "`boreal global link`"

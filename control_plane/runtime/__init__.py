@@ -44,6 +44,8 @@ class Runtime:
             raise BadUsage(f"a cluster cannot be stopped or paused here: {_NO_RUNTIME}")
         if any(not each.external for each in spec.instances):
             raise BadUsage(f"an instance cannot be started here: {_NO_RUNTIME}")
+        if before and spec.port != before.port:
+            raise BadUsage(f"a port cannot be changed here: {_NO_RUNTIME}")
         if spec.encrypted and before is None and not spec.HasField("origin"):
             raise BadUsage(f"start its first instance with --encrypt instead: {_NO_RUNTIME}")
 

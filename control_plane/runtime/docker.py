@@ -93,15 +93,18 @@ class DockerRuntime(ComposeStack):
                 f"{spec.name} cannot be stopped or paused, because the control plane did not start "
                 "all its instances. Use `docker stop`, or a clone of it"
             )
-        if before is None and spec.port in self._ports.values():
+        if (before is None or spec.port != before.port) and spec.port in self._ports.values():
             raise _port_taken(spec.port)
 
     async def adopt(self, spec: ClusterSpec) -> None:
-        """Record a new cluster's port, so that it keeps it across `make compose-down`."""
+        """Record a new cluster's port, so that it keeps it across `make compose-down`. Publish a
+        changed port, or go back to the former one if it is taken.
+        """
         if spec.name == FIRST:
             return
         if spec.port:
-            self._ports[spec.name] = spec.port
+            if self._ports.get(spec.name) != spec.port:
+                spec.port = self._ports[spec.name] = await self._move_endpoints(spec)
             return
         async with self._choosing_port:
             spec.port = self._ports[spec.name] = await self._choose_port(spec)
@@ -180,6 +183,19 @@ class DockerRuntime(ComposeStack):
                     await self._start_endpoints(spec, port, None)
                     return port
         raise BadUsage(f"no port from {lowest} on is free; choose one with --port")
+
+    async def _move_endpoints(self, spec: ClusterSpec) -> int:
+        """Replace an endpoints container that has another port than the spec's, and return the
+        port that the cluster has then. `apply` starts the former one again if the new one is taken.
+        """
+        existing = (await self._containers(spec)).get(ENDPOINTS)
+        former = int(existing.labels["boreal.port"]) if existing else self._ports.get(spec.name)
+        if former and former != spec.port:
+            try:
+                await self._start_endpoints(spec, spec.port, existing)
+            except PortTaken:
+                return former
+        return spec.port
 
     async def _start_endpoints(self, spec: ClusterSpec, port: int, old: _Container | None) -> None:
         if old:

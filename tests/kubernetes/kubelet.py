@@ -239,8 +239,9 @@ class Kubelet:
             if service["spec"]["clusterIP"] == "None":
                 continue
             names |= dict.fromkeys((name, f"{name}.{NAMESPACE}.svc"), self.address(name))
-            if name not in self._services:
-                for port in service["spec"]["ports"]:
+            forwarded = {each["port"] for each in self._services.get(name, {}).get("ports", ())}
+            for port in service["spec"]["ports"]:
+                if port["port"] not in forwarded:
                     self._forward(name, port)
             self._services[name] = service["spec"]
         for name, pod in pods.items():

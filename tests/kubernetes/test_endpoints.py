@@ -6,7 +6,9 @@ Method: as in test_runtime.py, which checks those of a further cluster.
 import psycopg
 import pytest
 
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from tests.deploy.reported_endpoints import CREATE_USER, DROP_USER
+from tests.e2e.rds import available
 from tests.kubernetes.api_server import CORE
 from tests.support.waiting import until
 
@@ -40,6 +42,28 @@ def test_awss_drivers_are_told_the_instances_services(k8s):
 
     rows = k8s.query("boreal-writer", AuroraPgDialect().topology_query)
     assert "db-1.boreal.svc" in {row[0] for row in rows}
+
+
+@pytest.mark.long
+@pytest.mark.expects("restart")
+def test_a_new_port_replaces_the_former_in_all_services(k8s):
+    def ports():
+        services = k8s.api.objects(f"{CORE}/services")
+        own = (services[f"moved-{name}"] for name in ("writer", "reader", "db-1"))
+        return {port["port"] for each in own for port in each["spec"]["ports"]}
+
+    new = ClusterSpec(name="moved", origin={"source": "main"}, instances=[{"tier": 1}])
+    k8s.catalog(lambda catalog: catalog.create(new))
+    k8s.wait_serving("moved", "moved-db-1")
+    rds = k8s.account().client("rds")
+    assert (
+        rds.modify_db_cluster(DBClusterIdentifier="moved", Port=6543)["DBCluster"]["Port"] == 6543
+    )
+    until(lambda: 6543 in ports() and 5432 not in ports(), "the Services' new port")
+    available(rds, "moved")
+    assert k8s.query("moved-writer", "select 1", port=6543) == [(1,)]
+    k8s.boreal("drop", "moved", "--yes")
+    k8s.wait_gone("moved")
 
 
 @pytest.mark.long

@@ -68,12 +68,12 @@ async def _create(
 async def modify(context: RdsContext, parameters: Parameters) -> Result:
     """Handle ModifyDBInstance. For an RDS instance, modify the cluster behind it too."""
     instance = await context.instance(parameters[_NAME])
+    instances.check_status(instance, AVAILABLE, STOPPED)
     owner = instance.cluster
     if not owner.is_standalone:
         return await instances.modify(context, parameters)
     present = owner.options[options.STANDALONE]
     of_cluster, of_instance = translation.split(owner.instance_engine, present, parameters)
-    instances.check_status(instance, AVAILABLE, STOPPED)
     instances.accept(context, owner, of_instance)  # refuse before any change
     if (new := parameters.get(instances.NEW_NAME, instance.name)).lower() != instance.name:
         name = instances.free_name(await context.inventory(), new)

@@ -21,7 +21,11 @@ _OF_THE_CLUSTER: Final = {
     *("EnableCloudwatchLogsExports", "CloudwatchLogsExportConfiguration"),
     *("ApplyImmediately", "AllowMajorVersionUpgrade", options.AUTO_UPGRADE),
 }
-_RENAMED: Final = {"DBName": "DatabaseName", options.RETENTION: options.STANDALONE_RETENTION}
+_RENAMED: Final = {
+    "DBName": "DatabaseName",
+    "DBPortNumber": "Port",
+    options.RETENTION: options.STANDALONE_RETENTION,
+}
 _OWN: Final = (
     *("EngineVersion", "AllocatedStorage", "MaxAllocatedStorage"),
     *("StorageType", "Iops", "StorageThroughput"),

@@ -199,7 +199,8 @@ class RegionDataService(region_data_pb2_grpc.RegionDataServicer):
         for entry in listing.entries:
             spec = entry.spec
             is_meant = spec.name == source.snapshot and source.snapshot_uid in {"", spec.uid}
-            if is_meant and spec.snapshot and not spec.deleting:
+            # A copy that names the uid was accepted before the deletion.
+            if is_meant and spec.snapshot and (source.snapshot_uid or not spec.deleting):
                 if not entry.state.volume_id:
                     raise NotNow(f"the snapshot {name} is still being taken")
                 return entry

@@ -84,8 +84,8 @@ spec:
                     - rule: "[self.min, self.max].all(n, double(int(n * 2.0)) == n * 2.0)"
                       message: a capacity is a multiple of 0.5
                   properties:
-                    min: {type: number, minimum: 0, maximum: 256}
-                    max: {type: number, minimum: 0.5, maximum: 256}
+                    min: {type: number, minimum: 0, maximum: 384}
+                    max: {type: number, minimum: 0.5, maximum: 384}
                 pauseAfterSeconds:
                   description: Stops the instances after so long without a session, until the next connection; 0 is never. Without it, 300 if capacity.min is 0.
                   type: integer

@@ -60,10 +60,12 @@ def pause(run):
         cluster.await_available()
 
     def pause_and_resume():
+        run.proxy.detach()  # its target never pauses
         cluster.boreal("capacity", "0:8", "--pause-after=1s")
         eventually(lambda: not run.fleet.entries()[cluster.name]["instances_alive"], "the pause")
         cluster.boreal("capacity", "4:8", "--pause-after=never")
         reconnecting(lambda: run.writer.rows("select 1"))
+        run.proxy.attach(cluster, run.writer)
 
     if not run.step.aws:
         cluster.delete_integration()  # its source never pauses

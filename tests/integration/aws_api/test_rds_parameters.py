@@ -20,7 +20,7 @@ ACCEPTED: list[tuple[str, Any]] = [
     ("BacktrackWindow", 0),
     ("PreferredBackupWindow", "23:45-00:15"),
     ("PreferredMaintenanceWindow", "Sun:23:45-Mon:00:15"),
-    ("ServerlessV2ScalingConfiguration", {"MinCapacity": 0.5, "MaxCapacity": 256}),
+    ("ServerlessV2ScalingConfiguration", {"MinCapacity": 0.5, "MaxCapacity": 384}),
 ]
 REFUSED: list[tuple[str, Any]] = [
     ("BackupRetentionPeriod", 0),
@@ -33,7 +33,7 @@ REFUSED: list[tuple[str, Any]] = [
     ("PreferredMaintenanceWindow", "sun:04:00-mon:04:00"),
     ("ServerlessV2ScalingConfiguration", {"MinCapacity": 4, "MaxCapacity": 2}),
     ("ServerlessV2ScalingConfiguration", {"MinCapacity": 0.7, "MaxCapacity": 2}),
-    ("ServerlessV2ScalingConfiguration", {"MinCapacity": 1, "MaxCapacity": 256.5}),
+    ("ServerlessV2ScalingConfiguration", {"MinCapacity": 1, "MaxCapacity": 384.5}),
 ]
 
 

@@ -60,7 +60,7 @@ def test_only_a_minimum_of_0_pauses():
 
 
 @pytest.mark.parametrize(
-    "text", ["", "4", "4:2", "0:0", "0.3:2", "-1:2", "1:257", "nan:2", "1:inf", "1:2:3", "1,5:2"]
+    "text", ["", "4", "4:2", "0:0", "0.3:2", "-1:2", "1:385", "nan:2", "1:inf", "1:2:3", "1,5:2"]
 )
 def test_text_that_is_no_range_is_refused(text):
     with pytest.raises(BadUsage, match="MIN:MAX"):

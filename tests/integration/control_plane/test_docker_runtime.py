@@ -30,6 +30,7 @@ class FakeDocker:
     def __init__(self):
         self.containers = {}
         self.changes_left = math.inf
+        self.taken_port = ""
         self._ids = map(str, itertools.count())
 
     def field(self, key):
@@ -57,6 +58,8 @@ class FakeDocker:
                 return self._create(query["name"], json.loads(body))
             case ["networks", network, "connect"]:
                 by_id[json.loads(body)["Container"]]["networks"].append(network)
+            case ["containers", container, "start"] if self._is_taken(by_id[container]):
+                raise web.HTTPInternalServerError(text="port is already allocated")
             case ["containers", container, "start" | "stop" as verb]:
                 by_id[container]["State"] = "running" if verb == "start" else "exited"
             case ["containers", container, "archive"]:
@@ -67,6 +70,9 @@ class FakeDocker:
             case _:
                 raise web.HTTPNotFound
         return {}
+
+    def _is_taken(self, container):
+        return container["Labels"].get("boreal.port") == self.taken_port
 
     def _create(self, name, config):
         if name in self.containers:
@@ -112,6 +118,22 @@ async def test_an_instance_is_told_its_encryption_and_its_addresses(daemon, encr
     own = placement.instances["db-1"].host
     for host in (placement.writer_host, placement.reader_host, own, placement.custom_hosts[-1]):
         assert f"--known-as={host}:{placement.port}" in command
+
+
+@pytest.mark.parametrize("restarted", [False, True])
+@pytest.mark.parametrize(("taken", "served"), [("", 6100), ("6100", 6000)])
+async def test_a_new_port_is_published_unless_it_is_taken(daemon, taken, served, restarted):
+    runtime, before, spec = DockerRuntime(), shop(port=6000), shop(port=6100)
+    await start(runtime, before)
+    with pytest.raises(BadUsage, match="5432 is taken"):
+        runtime.check(shop(port=5432), before)
+    runtime.check(spec, before)
+    daemon.taken_port = taken
+    placement = await start(DockerRuntime() if restarted else runtime, spec)
+    endpoints = daemon.containers["shop-endpoints"]
+    bindings = endpoints["HostConfig"]["PortBindings"].values()
+    assert {each["HostPort"] for (each,) in bindings} == {str(served)}
+    assert (spec.port, placement.port, endpoints["State"]) == (served, served, "running")
 
 
 async def test_with_one_address_the_readers_are_at_the_next_port(daemon, monkeypatch):

@@ -34,6 +34,7 @@ class FakeCatalog:
         self.clock = clock
         self.entries = {}
         self.runtime = "local"
+        self.region = ""
         self.down = False
         self.links = []
         self.builds = []
@@ -59,6 +60,7 @@ class FakeCatalog:
         return CatalogListing(
             entries=self.entries.values(),
             runtime=self.runtime,
+            region=self.region,
             linked_regions=self.links,
             builds=self.builds,
         )
@@ -70,7 +72,10 @@ class FakeCatalog:
         return deepcopy(self.entries.get(name))
 
     async def create(self, spec):
-        return self.add(spec)
+        self.add(spec)
+        if spec.snapshot and not spec.HasField("origin"):
+            self.entries[spec.name].state.volume_id = ""
+        return await self.get(spec.name)
 
     async def update(self, name, change, *, uid):
         await self.listing()
@@ -177,6 +182,7 @@ class FakeRds:
         self.directory = directory
         self.control = FakeControl(lambda: self.now)
         self.catalog = self.control.catalog
+        self.catalog.region = region
         self.start()
 
     def start(self):

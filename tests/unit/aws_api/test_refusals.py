@@ -83,12 +83,30 @@ def app(rds):
 
 PAUSING = (scaling(2, SecondsUntilAutoPause=900), scaling(0, SecondsUntilAutoPause=900))
 OF_RDS = [
-    ("CreateDBCluster", *each_of("EngineVersion", "16.57", "16.3")),
+    ("CreateDBCluster", *each_of("EngineVersion", "16.7", "16.57")),
     ("CreateDBCluster", *each_of("EngineVersion", "17.8", "17")),
     (
         "CreateDBCluster",
-        {**MYSQL, "EngineVersion": "8.0.mysql_aurora.3.09.1"},
-        {**MYSQL, "EngineVersion": "8.0.mysql_aurora.3.05.2"},
+        {**MYSQL, "EngineVersion": "8.0.mysql_aurora.3.04.5"},
+        {**MYSQL, "EngineVersion": "8.0.mysql_aurora.3.04.7"},
+    ),
+    (
+        "CreateDBCluster",
+        {**MYSQL, "EngineVersion": "8.0.mysql_aurora.3.00.0"},
+        {**MYSQL, "EngineVersion": "8.0.mysql_aurora.3.40.0"},
+    ),
+    (
+        "CreateDBCluster",
+        *({**MYSQL, "EngineVersion": f"8.4.mysql_aurora.8.4.{x}"} for x in (9, 40)),
+    ),
+    ("CreateDBCluster", *({**x, SCALING: {"MaxCapacity": 384}} for x in (MYSQL, ENGINE))),
+    ("CreateDBInstance", *each_of("DBInstanceClass", "db.r6.large", "db.r10g.large")),
+    ("CreateDBInstance", *each_of("DBInstanceClass", "db.r5i.large", "db.r8i.large")),
+    ("CreateDBInstance", *each_of("DBInstanceClass", "db.x2iedn.large", "db.x8g.large")),
+    (
+        "ModifyDBInstance",
+        {"PreferredBackupWindow": "23:45-00:15"},
+        {"DeletionProtection": False},
     ),
     ("ModifyDBCluster", *each_of("EngineVersion", "16.8", "16")),
     ("CreateDBInstance", *each_of("DBInstanceClass", "db.r3.xlarge", "db.r6gd.xlarge")),
@@ -155,6 +173,19 @@ def test_rds_refuses_what_aws_refuses(app, operation, bad, good, opts_out):
     if opts_out:
         opt_out(app)
     app(operation, **(bad if opts_out else good))
+
+
+def test_what_is_newer_than_the_tables_is_listed_when_asked_for(rds):
+    def offered(version, instance_class):
+        asked = {**ENGINE, "EngineVersion": version, "DBInstanceClass": instance_class}
+        found = rds("DescribeOrderableDBInstanceOptions", **asked)["OrderableDBInstanceOptions"]
+        return {each["DBInstanceClass"] for each in found}
+
+    assert offered("17.40", "db.r10g.large") == {"db.r10g.large"}
+    assert offered("17.8", "db.r10g.large") == offered("17.40", "db.r4.large") == set()
+    for engine, most in ((ENGINE, 384), (MYSQL, 256)):
+        (version,) = rds("DescribeDBEngineVersions", **engine, DefaultOnly=True)["DBEngineVersions"]
+        assert version["ServerlessV2FeaturesSupport"]["MaxCapacity"] == most
 
 
 def policy(*ids):

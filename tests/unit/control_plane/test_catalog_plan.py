@@ -102,7 +102,7 @@ def test_an_invalid_spec_is_refused(fields, why):
         completed(ClusterSpec(**fields), ClusterSpec())
 
 
-@pytest.mark.parametrize("fields", [{"port": 1}, {"deleting": True}, {"origin": Origin(lsn=1)}])
+@pytest.mark.parametrize("fields", [{"major": 17}, {"deleting": True}, {"origin": Origin(lsn=1)}])
 def test_fixed_fields_cannot_be_changed(fields):
     with pytest.raises(BadUsage, match="cannot be changed"):
         validation.check_change(ClusterSpec(**fields), ClusterSpec())
