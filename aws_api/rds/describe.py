@@ -58,7 +58,7 @@ async def cluster(context: RdsContext, record: Cluster) -> dict[str, Any]:
     """Describe a cluster as the API's DBCluster structure."""
     options, placement = record.options, record.state.placement
     pending = await pending_restart(context, record)
-    status = _with_quorum(context.status(record), record)
+    status = _with_outage(context.status(record), record)
     established = any(not each.transition and each.status != DELETING for each in record.instances)
     keeps_roles = record.writer or record.is_secondary or record.state.restarts_in_place
     if status == AVAILABLE and established and not keeps_roles:
@@ -93,7 +93,7 @@ async def cluster(context: RdsContext, record: Cluster) -> dict[str, Any]:
         "ActivityStreamStatus": "stopped",
         "StatusInfos": _running_version(record, record.state.engine_version)
         + _locale_warning(record)
-        + _quorum_warning(record),
+        + _outage_warnings(record),
         "HttpEndpointEnabled": context.has_data_api(record),
         "CrossAccountClone": False,
         "LocalWriteForwardingStatus": "disabled",
@@ -138,19 +138,25 @@ def _locale_warning(record: Cluster) -> list[dict[str, Any]]:
     return [{**shown, "Message": locales.FALLBACK}] if fell_back else []
 
 
-def _with_quorum(status: str, record: Cluster) -> str:
-    """The status to show of a cluster or its instance, which is not available without a quorum.
+def _with_outage(status: str, record: Cluster) -> str:
+    """The status to show of a cluster or its instance, which is not available without a quorum
+    or while its writer does not answer.
 
     AWS has no status for that. "modifying" is the one at which its waiters and all of Terraform's
     go on waiting.
     """
-    return "modifying" if status == AVAILABLE and record.state.quorum_problem else status
+    outage = record.state.quorum_problem or record.state.writer_problem
+    return "modifying" if status == AVAILABLE and outage else status
 
 
-def _quorum_warning(record: Cluster) -> list[dict[str, Any]]:
-    """The `StatusInfos` warning for a cluster that has too few storage nodes for a commit."""
-    shown = {"StatusType": "write quorum", "Normal": False, "Status": "lost"}
-    return [{**shown, "Message": problem}] if (problem := record.state.quorum_problem) else []
+def _outage_warnings(record: Cluster) -> list[dict[str, Any]]:
+    """The `StatusInfos` warnings for a cluster that has lost its write quorum or its writer."""
+    problems = {"write quorum": record.state.quorum_problem, "writer": record.state.writer_problem}
+    return [
+        {"StatusType": kind, "Normal": False, "Status": "lost", "Message": problem}
+        for kind, problem in problems.items()
+        if problem
+    ]
 
 
 def _start_warning(record: Instance) -> list[dict[str, Any]]:
@@ -218,7 +224,7 @@ def instance(
         "DBInstanceArn": context.arn("db", record.name),
         "DbiResourceId": record.resource_id,
         "DBClusterIdentifier": owner.name,
-        "DBInstanceStatus": _with_quorum(record.status, owner),
+        "DBInstanceStatus": _with_outage(record.status, owner),
         "InstanceCreateTime": at(record.created_at),
         "Engine": owner.engine.name,
         "EngineVersion": owner.options["EngineVersion"],
@@ -239,7 +245,7 @@ def instance(
         AUTO_UPGRADE: auto_upgrade.is_chosen(owner.spec),
         WINDOW: owner.options[WINDOW],
         "StatusInfos": _running_version(owner, next(versions, ""))
-        + _quorum_warning(owner)
+        + _outage_warnings(owner)
         + _start_warning(record),
         "LicenseModel": owner.engine.license_model,
         "BackupRetentionPeriod": owner.options["BackupRetentionPeriod"],

@@ -1,4 +1,4 @@
-"""A cluster without a write quorum, and its instances, are not described as available."""
+"""A cluster without a write quorum or a writer, and its instances, are not described as available."""
 
 from __future__ import annotations
 
@@ -20,3 +20,10 @@ def test_the_status_follows_the_write_quorum(rds, problem, status):
     for each in (cluster, instance):
         warnings = (info["Message"] for info in each["StatusInfos"] if not info["Normal"])
         assert "".join(warnings) == problem
+
+
+def test_a_cluster_whose_writer_does_not_answer_is_not_available(rds):
+    rds.catalog.entries["main"].state.writer_problem = "the writer db-1 does not answer"
+    cluster = rds.cluster("main")
+    assert cluster["Status"] == "modifying"
+    assert "the writer db-1 does not answer" in str(cluster["StatusInfos"])
