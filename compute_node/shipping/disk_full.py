@@ -17,6 +17,7 @@ from boreal.errors import BorealError, NotNow, StaleEpoch
 from boreal.model.disk_space import remedy_for
 from boreal.observability import logs
 from boreal.types import KEPT_BUNDLES, Lsn, format_lsn
+from compute_node.config import ComputeConfig
 from compute_node.shipping.bundle_scheduler import BundleScheduler
 from compute_node.shipping.shipper import Shipper
 
@@ -59,13 +60,13 @@ class DiskFullHandler:
 
     def __init__(
         self,
-        cluster: str,
+        config: ComputeConfig,
         shipper: Shipper,
         bundles: BundleScheduler,
         gate: WriteGate,
         server: ServerSteps,
     ) -> None:
-        self._cluster = cluster
+        self._remedy = config.advice(remedy_for(config.cluster))
         self._shipper = shipper
         self._bundles = bundles
         self._gate = gate
@@ -109,7 +110,7 @@ class DiskFullHandler:
         full = self._shipper.lacks_space
         if full == self._full.is_set():
             return
-        self._gate.set_disk_full(remedy_for(self._cluster) if full else "")
+        self._gate.set_disk_full(self._remedy if full else "")
         if full:
             self._full.set()
             _log.warning("writes are refused: the storage nodes' disks are full")

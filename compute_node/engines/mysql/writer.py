@@ -184,7 +184,7 @@ class Writer:
         purger = BinlogPurger(self._context, self.durable_state, self.publisher)
         steps = MysqlSteps(server.mysqld, self.durable_state)
         disk_full = self.disk_full = DiskFullHandler(
-            self._context.config.cluster, self.shipper, self.bundles, server.lease, steps
+            self._context.config, self.shipper, self.bundles, server.lease, steps
         )
         self.shipper.thread.serve(self._connection)
         async with TaskGroup() as group:

@@ -139,7 +139,7 @@ class Writer:
             on_stored=self._horizons.bundle_stored,
         )
         self.disk_full = DiskFullHandler(
-            context.config.cluster, self.shipper, self.bundles, context.lease, ServerSteps()
+            context.config, self.shipper, self.bundles, context.lease, ServerSteps()
         )
         stream.send_status(plan.end, plan.end)
 

@@ -18,6 +18,7 @@ import pytest
 from boreal.local.cluster import directory_of
 from tests.e2e.local import LocalCluster
 from tests.e2e.mysql.cluster import MysqlCluster
+from tests.support.command import run_boreal
 from tests.support.incidents import fleet_logs
 from tests.support.live_directory import find
 from tests.support.small_disk import mounted
@@ -82,7 +83,7 @@ def assert_only_reads(cluster, rows):
             cluster.query(write)
     (command,) = re.findall(r"`boreal (.*?)`", str(no.value))
     name = "shop" if isinstance(cluster, MysqlCluster) else "main"
-    assert command == f"history --discard --cluster {name}"
+    assert command.startswith(f"history --discard --cluster {name} --data-dir ")
     return command.split()
 
 
@@ -144,7 +145,7 @@ def test_a_statement_fills_the_disk_and_dropping_tables_frees_it(disk, clusters)
             cluster.query("drop table big")
         for cluster in reversed(clusters):  # PostgreSQL's drop has time to do harm meanwhile
             assert oldest_state(cluster) == oldest[cluster]
-            postgres.boreal(*advice[cluster])
+            assert run_boreal(*advice[cluster]).returncode == 0
             assert oldest_state(cluster) != oldest[cluster]
     for cluster, (rows, starts) in before.items():
         until(lambda c=cluster, old=starts: not {*wal_starts(c)} & {*old}, "WAL to be deleted")

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from boreal.errors import DiskFull, NotNow
+from boreal.system.advice import Selection
 from boreal.types import KEPT_BUNDLES
 from compute_node.lease import Lease
 from compute_node.shipping import disk_full
@@ -46,7 +47,8 @@ def storage():
 def handler(tmp_path, storage, monkeypatch):
     monkeypatch.setattr(disk_full, "_STEP_S", 0)
     lease = Lease(tmp_path / "pages", SimpleNamespace(own=lambda _: None))
-    yield DiskFullHandler("shop", storage, storage, lease, ServerSteps())
+    config = SimpleNamespace(cluster="shop", advice=Selection(data_dir="/fleet").complete)
+    yield DiskFullHandler(config, storage, storage, lease, ServerSteps())
     lease.close()
 
 
@@ -56,7 +58,7 @@ async def test_history_is_given_up_only_on_request(tmp_path, storage, handler):
         await until_async(lambda: len(storage.bundles) > 2 * KEPT_BUNDLES)
         assert not any(storage.bundles)
         remedy = (tmp_path / "pages.lease").read_bytes()
-        assert b"`boreal history --discard --cluster shop`\0" in remedy
+        assert b"`boreal history --discard --cluster shop --data-dir /fleet`\0" in remedy
         await handler.discard_history()
     finally:
         task.cancel()
