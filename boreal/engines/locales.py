@@ -14,7 +14,7 @@ import re
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from functools import cache
 from pathlib import Path
 from typing import Any, Final
@@ -30,13 +30,14 @@ DEFAULT: Final = "C.UTF-8"
 AURORA: Final = "en_US.UTF-8"
 _AURORA_AS_LISTED: Final = "en_US.utf8"
 REMEDY: Final = (
-    "Install the locale, or for en_US only its sources (Debian: apt-get install locales; "
-    "Fedora: dnf install glibc-langpack-en), and restart the fleet"
+    "Install the locale (Debian: apt-get install locales-all; Fedora: dnf install "
+    "glibc-all-langpacks), and restart the fleet"
 )
 FALLBACK: Final = (
-    f"text sorts by code point ({DEFAULT}) and not as on Aurora, because this machine lacks "
-    f"{AURORA}. {REMEDY}; only new clusters get it"
+    f"text sorts by code point ({DEFAULT}) and not as on Aurora, because the machine lacked "
+    f"{AURORA} when the cluster was created. New clusters get it"
 )
+"""The notice for a cluster to which Boreal 2.0 or earlier gave `DEFAULT` instead of `AURORA`."""
 _SYSTEM_SOURCES: Final = "/usr/share/i18n"
 _NAME: Final = re.compile(r"[A-Za-z][\w.@-]{0,62}", re.ASCII)
 _TIMEOUT_S: Final = 300.0
@@ -59,7 +60,7 @@ def environment() -> Mapping[str, str]:
         if cached_files.needs_check(directory):
             _compile(names, directory, lister)
     except OSError, subprocess.SubprocessError:
-        return {}  # `choose` reports it to those who want the locale
+        return {}  # `check` reports it to those who want the locale
     variables = {"LOCPATH": str(directory), "PATH": f"{directory}/bin:{_search_path()}"}
     as_server = Account.unprivileged().popen_arguments()
     return variables if _charmap(AURORA, variables, **as_server) else {}
@@ -77,27 +78,27 @@ def check(name: str, engine: str) -> None:
     if name in {DEFAULT, "C", "POSIX"}:
         return
     encoding = encoding_of(name)
+    if not encoding and name in {AURORA, _AURORA_AS_LISTED}:
+        raise BadUsage(
+            f"this machine lacks the locale {AURORA}, and Boreal could not compile it into "
+            f"{cached_download('locales').parent}. That needs glibc's localedef, and a directory "
+            "that you can write and the servers' account can read; XDG_CACHE_HOME names another. "
+            f"Or choose the locale {DEFAULT}, which sorts by code point"
+        )
     if not encoding:
         raise BadUsage(f"the instances have no locale {name[:80]!r}. {REMEDY}")
     if encoding != "UTF-8":
         raise BadUsage(f"{name} is for {encoding}; choose a locale for UTF-8, such as {AURORA}")
 
 
-def choose(name: str, engine: str, warn: Callable[[str], None]) -> str:
-    """Check a new cluster's locale and return it. If Aurora's `en_US.UTF-8` is asked for and
-    missing, warn and return the default locale.
+def of_new_cluster(name: str | None, engine: str) -> str:
+    """A new cluster's locale: `name`, or else Aurora's. MySQL has none. Raises BadUsage if the
+    cluster cannot have it.
     """
-    if engine == POSTGRES and name in {AURORA, _AURORA_AS_LISTED} and not encoding_of(name):
-        warn(FALLBACK)
-        return DEFAULT
-    check(name, engine)
-    return name
-
-
-def of_new_cluster(name: str | None, engine: str, warn: Callable[[str], None]) -> str:
-    """Choose and check a new cluster's locale: `name`, or else Aurora's. MySQL has none."""
     name = name or (AURORA if engine == POSTGRES else "")
-    return name and choose(name, engine, warn)
+    if name:
+        check(name, engine)
+    return name
 
 
 def _compile(names: list[str], directory: Path, lister: str) -> None:

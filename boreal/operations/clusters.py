@@ -82,7 +82,7 @@ def add(
         installation = spec.build.source or installation_for(place, spec.engine, spec.major)
         check_prerequisites(spec.engine, installation, place.fleet.engine_dir)
         if not spec.HasField("origin"):
-            spec.locale = locales.of_new_cluster(spec.locale, spec.engine, reporter.notice)
+            spec.locale = locales.of_new_cluster(spec.locale, spec.engine)
 
     async def added() -> CatalogEntry:
         async with connect(place) as control:

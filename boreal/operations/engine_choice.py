@@ -111,7 +111,7 @@ def locale_of(
         if options.server.locale:
             reporter.notice("--locale is only for a new, empty cluster; this one keeps its locale")
         return ""
-    return locales.of_new_cluster(options.server.locale, engine, reporter.notice)
+    return locales.of_new_cluster(options.server.locale, engine)
 
 
 def first_postgres(options: UpOptions, before: ClusterConfig | None) -> str:

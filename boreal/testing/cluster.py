@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-import warnings
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
@@ -79,7 +78,7 @@ class Cluster:
         self._region = region
         self._secondary_of = secondary_of
         self._engine, self._engine_version = engine, engine_version
-        self._locale = locale and locales.choose(locale, engine or POSTGRES, warnings.warn)
+        self._locale = locale and locales.of_new_cluster(locale, engine or POSTGRES)
         self._like_aurora = like_aurora
         self._readers = readers
         self._settings = dict(settings or {})
@@ -110,7 +109,7 @@ class Cluster:
                     secondary_of=self._secondary_of.data_dir if self._secondary_of else None,
                 ),
             )
-            bring_up(options)
+            lifecycle.bring_up(options)
         except BaseException:
             self.__exit__()
             raise
@@ -312,14 +311,6 @@ class Cluster:
 
     def _config(self, name: str = "") -> cluster.ClusterConfig:
         return current.load(clusters.directory(self.data_dir, name))
-
-
-def bring_up(options: UpOptions) -> None:
-    """Start a throwaway fleet."""
-    if not (options.server.locale or options.regions.secondary_of):
-        # Only for the warning about a missing locale, which nobody would see otherwise.
-        locales.of_new_cluster(None, options.server.engine or POSTGRES, warnings.warn)
-    lifecycle.bring_up(options)
 
 
 @contextmanager

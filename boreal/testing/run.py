@@ -26,12 +26,12 @@ from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs
 from boreal.local.data_dir import has_cluster
 from boreal.local.ports import free_ports
+from boreal.operations.lifecycle import bring_up
 from boreal.operations.server_options import ServerOptions
 from boreal.operations.up_options import UpOptions
 from boreal.system.files import write_atomic
 from boreal.testing import entries
 from boreal.testing.aws import AwsApi
-from boreal.testing.cluster import bring_up
 from boreal.testing.databases import Databases
 from boreal.testing.requirements import Requirements
 from boreal.testing.template import TEMPLATE, Template

@@ -42,7 +42,6 @@ def aws_env(data_dir: Path, like_aurora: bool | None, others: str | None) -> Non
     """
     import asyncio
 
-    from boreal.engines import locales
     from boreal.local.command_lines import control_plane_runs
     from boreal.operations.aws import serve
     from boreal.operations.clusters import check_running
@@ -58,8 +57,6 @@ def aws_env(data_dir: Path, like_aurora: bool | None, others: str | None) -> Non
             asyncio.run(set_for_new_clusters(each, asked=like_aurora))
         if others is not None and aws.port_of(each.fleet.directory):
             aws.set_others(each.fleet.directory, others)
-    if not locales.encoding_of(locales.AURORA):  # as a comment, which is harmless in an `eval`
-        click.echo(f"# warning: in clusters of the AWS API, {locales.FALLBACK}", err=True)
     with overrides(api=api_variables(config)) as changes:
         click.echo(_commands(changes), nl=False)
 

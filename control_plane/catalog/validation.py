@@ -23,7 +23,6 @@ from boreal.names import (
     check_engine,
     check_name,
 )
-from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
 from control_plane.catalog.capacity import complete_capacity
 from control_plane.catalog.fleet_spec import complete_fleet
@@ -49,8 +48,6 @@ _FIXED: Final = (
     *("created_unix_ms", "pending", "deleting", "final_snapshot", "snapshot", "origin"),
     *("encrypted", "engine", "major", "locale", "aurora_defaults"),
 )
-
-_log = logs.Log()
 
 
 def check_new(spec: ClusterSpec, existing: Sequence[ClusterSpec]) -> None:
@@ -171,10 +168,7 @@ def locale_of(spec: ClusterSpec) -> str:
     """Return the locale of a new entry whose engine is filled in. Raises BadUsage if invalid."""
     if spec.HasField("origin"):
         return spec.locale
-    if spec.locale:
-        locales.check(spec.locale, spec.engine)
-        return spec.locale
-    return locales.of_new_cluster("", spec.engine, _log.warning)
+    return locales.of_new_cluster(spec.locale, spec.engine)
 
 
 def check_catalog_size(listing_bytes: int, spec: ClusterSpec, before: ClusterSpec | None) -> None:

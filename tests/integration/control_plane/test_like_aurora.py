@@ -14,7 +14,7 @@ import pytest
 
 from boreal.client.catalog import CatalogClient
 from boreal.client.kubernetes_api import ATTRIBUTE
-from boreal.engines import MYSQL, POSTGRES, locales
+from boreal.engines import MYSQL, locales
 from boreal.model import like_aurora
 from boreal.names import FIRST
 from boreal.rpc.edge import open_channel
@@ -95,8 +95,7 @@ async def test_a_stored_cluster_that_was_like_aurora_gets_no_setting(tmp_path):
 
 
 async def test_only_postgres_without_a_chosen_locale_gets_auroras(tmp_path):
-    auroras = locales.choose(locales.AURORA, POSTGRES, lambda _: None)
-    cases = {"a": ({}, auroras), "b": ({"locale": "C"}, "C"), "c": ({"engine": MYSQL}, "")}
+    cases = {"a": ({}, locales.AURORA), "b": ({"locale": "C"}, "C"), "c": ({"engine": MYSQL}, "")}
     async with served(tmp_path) as (channel, _, _):
         catalog = CatalogClient(channel)
         for name, (asked, locale) in cases.items():
@@ -120,4 +119,4 @@ async def test_the_first_volume_is_created_in_the_mode_of_the_option(
         first = await CatalogClient(channel).get(FIRST)
     assert (heard.order.kind, like_aurora.is_on(heard.settings)) == (Order.CREATE_VOLUME, mode)
     assert first.spec.fleet.no_like_aurora is not mode
-    assert heard.locale == locales.choose(locales.AURORA, POSTGRES, lambda _: None)
+    assert heard.locale == locales.AURORA

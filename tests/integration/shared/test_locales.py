@@ -1,4 +1,4 @@
-"""Goal: Aurora's locale is there without root, also on a bare machine, or its absence is told."""
+"""Goal: Aurora's locale is there without root, also on a bare machine, or a cluster is refused."""
 
 import subprocess
 import sys
@@ -36,15 +36,15 @@ def test_so_they_do_on_a_machine_without_locales_and_their_sources(monkeypatch):
         assert subprocess.check_output(command, input=b"B\nc\na\n", timeout=300) == b"a\nB\nc\n"
 
 
-def test_without_it_the_default_is_chosen_with_the_remedy(monkeypatch):
+def test_without_glibcs_programs_only_a_cluster_that_sorts_by_code_point_is_created(monkeypatch):
     monkeypatch.setenv("PATH", "/nonexistent")
     monkeypatch.setattr("os.defpath", "/nonexistent")
     locales.environment.cache_clear()
     try:
-        warnings = []
-        assert locales.choose(locales.AURORA, POSTGRES, warnings.append) == locales.DEFAULT
-        assert "apt-get install locales" in warnings[0]
-        assert locales.choose(locales.DEFAULT, POSTGRES, pytest.fail) == locales.DEFAULT
+        with pytest.raises(BadUsage, match=r"needs glibc.s localedef.*C\.UTF-8"):
+            locales.of_new_cluster(None, POSTGRES)
+        assert locales.of_new_cluster(locales.DEFAULT, POSTGRES) == locales.DEFAULT
+        assert locales.of_new_cluster(None, MYSQL) == ""
     finally:
         locales.environment.cache_clear()
 
@@ -55,4 +55,4 @@ def test_without_it_the_default_is_chosen_with_the_remedy(monkeypatch):
 )
 def test_others_are_refused(name, engine):
     with pytest.raises(BadUsage, match="locale"):
-        locales.choose(name, engine, pytest.fail)
+        locales.of_new_cluster(name, engine)
