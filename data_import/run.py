@@ -10,7 +10,7 @@ from copy import deepcopy
 from functools import partial
 
 from boreal.client.capacity import set_range
-from boreal.engines import POSTGRES, locales, majors
+from boreal.engines import majors
 from boreal.errors import BadUsage, BorealError, Failed
 from boreal.local import stored_catalog
 from boreal.local.cluster import ClusterConfig
@@ -34,6 +34,7 @@ from data_import.source import (
     ConfiguredSource,
     CopyInterrupted,
     LiveSource,
+    LocalizedSource,
     LogicalSource,
     Method,
     Source,
@@ -68,8 +69,8 @@ def begin(
     ask_for_aurora_version(spec, aurora_version)
     if method is Method.PHYSICAL:
         spec.origin.physical_import = True
-    elif spec.engine == POSTGRES:
-        spec.locale = locales.DEFAULT  # the checks have told the user that `postgres` gets this one
+    elif isinstance(source, LocalizedSource):
+        spec.locale = source.cluster_locale()
     pause_after_s = choose_pause_after_s(spec, destination.runtime(), new.pause_after_s)
     settings = as_settings(asked=new.server.like_aurora)
     if isinstance(source, ConfiguredSource):

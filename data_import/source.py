@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Protocol, runtime_checkable
 
-from boreal.errors import Failed
+from boreal.errors import BadUsage, Failed
 from boreal.names import MASTER_USER
 from boreal.operations.printable import printable
 from boreal.operations.reporter import Reporter
@@ -61,6 +61,14 @@ class Finding:
         if len(self.objects) > _NAMES_SHOWN:
             names += f" and {len(self.objects) - _NAMES_SHOWN} more"
         return printable(f"{self.text}: {names}" if names else self.text)
+
+
+def begun_by_release_1(job: Job) -> BadUsage:
+    """Build the error for an import whose notes are those of release 1.2 or an earlier one."""
+    return BadUsage(
+        f"a release of Boreal before 2.0 began this import. Remove it with `boreal import "
+        f"{job.name} --abort`, and import again"
+    )
 
 
 def refused(text: str, objects: Sequence[str] = ()) -> Finding:
@@ -149,6 +157,16 @@ class ConfiguredSource(Source, Protocol):
 
     def initial_settings(self) -> Mapping[str, str]:
         """The settings that the new cluster must be created with."""
+
+
+@runtime_checkable
+class LocalizedSource(Source, Protocol):
+    """A source that can decide the locale of a new cluster of PostgreSQL."""
+
+    def cluster_locale(self) -> str:
+        """The locale that the source gives the database `postgres`, which every cluster has; empty
+        for a new cluster's default. Call `check` first.
+        """
 
 
 @runtime_checkable

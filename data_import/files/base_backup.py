@@ -76,6 +76,10 @@ class BaseBackup:
             own.append(note(f"there is no {_MANIFEST}, so damage to a file may go unnoticed"))
         return [*own, *self._source.check()]
 
+    def cluster_locale(self) -> str:
+        """The locale of the backup's database `postgres`; empty for a new cluster's default."""
+        return self._source.cluster_locale()
+
     def copy(self, job: Job) -> None:
         """Copy all roles and databases from the recovered base backup into the new cluster."""
         self._source.copy(job)

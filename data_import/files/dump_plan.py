@@ -346,10 +346,11 @@ def _locale(options: dict[bytes, bytes]) -> Locale:
         key.decode(): string_of(value) if value.endswith(b"'") else shown(value.strip(b'"'))
         for key, value in options.items()
     }
-    both = given.get("LOCALE", Locale().collate)
     encoding = given.get("ENCODING", Locale().encoding).upper()
+    encoding = "UTF8" if encoding in {"UTF-8", "UNICODE", "DEFAULT"} else encoding
+    both = given.get("LOCALE", Locale.default_for(encoding).collate)
     return Locale(
-        encoding="UTF8" if encoding in {"UTF-8", "UNICODE", "DEFAULT"} else encoding,
+        encoding=encoding,
         collate=given.get("LC_COLLATE", both),
         ctype=given.get("LC_CTYPE", both),
         provider={"icu": "i", "builtin": "b"}.get(given.get("LOCALE_PROVIDER", ""), "c"),

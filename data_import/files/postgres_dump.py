@@ -22,7 +22,13 @@ from data_import.files.text import Text
 from data_import.postgres.capabilities import Capabilities
 from data_import.postgres.checks import NO_MAINTAIN
 from data_import.postgres.contents import phase
-from data_import.postgres.databases import Database, check_database, create_database
+from data_import.postgres.databases import (
+    Database,
+    Locale,
+    check_database,
+    cluster_locale,
+    create_database,
+)
 from data_import.postgres.programs import client_for
 from data_import.postgres.roles import create_roles
 from data_import.postgres.search_path import DEFAULT_PATH
@@ -56,6 +62,10 @@ class PostgresDump:
             for _statement in statements:
                 pass
         return list(self._findings())
+
+    def cluster_locale(self) -> str:
+        """The locale that the dump names for the database `postgres`; else empty."""
+        return cluster_locale(self._databases(), self._capabilities)
 
     def copy(self, job: Job) -> None:
         """Create the roles and databases, fill each database, then give it its properties."""
@@ -125,8 +135,9 @@ class PostgresDump:
         for database in self._databases():
             yield from check_database(database, self._capabilities)
         if set(plan.databases) == {DATABASE}:
+            locale = self.cluster_locale() or Locale().collate
             yield note(
-                f"everything goes into the database {DATABASE}, which has the locale C.UTF-8; "
+                f"everything goes into the database {DATABASE}, which has the locale {locale}; "
                 "`pg_dump --create` keeps a database's name and locale"
             )
         elif plan.databases:

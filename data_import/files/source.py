@@ -58,6 +58,11 @@ class FileSource:
         findings = self._opened().check()
         return [note(f"{self._path.name} is {self._kind.value}"), *findings]
 
+    def cluster_locale(self) -> str:
+        """The locale that the file names for PostgreSQL's database `postgres`; else empty."""
+        reader = self._opened()
+        return reader.cluster_locale() if isinstance(reader, PostgresDump | BaseBackup) else ""
+
     def copy(self, job: Job) -> None:
         """Load the dump or base backup into the new cluster, and then remove any
         temporary files.

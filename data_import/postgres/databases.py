@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
+from typing import Self
 
+from boreal.engines import locales
 from boreal.engines.quoting import identifier, literal
 from boreal.errors import EngineError
 from boreal.names import DATABASE
@@ -41,14 +43,19 @@ _BUILTIN, _ICU, _LIBC = "b", "i", "c"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Locale:
-    """A database's encoding and collation."""
+    """A database's encoding and collation. The defaults are those of a new cluster."""
 
     encoding: str = "UTF8"
-    collate: str = "C.UTF-8"
-    ctype: str = "C.UTF-8"
+    collate: str = locales.AURORA
+    ctype: str = locales.AURORA
     provider: str = _LIBC
     provider_locale: str = ""
     icu_rules: str = ""
+
+    @classmethod
+    def default_for(cls, encoding: str) -> Self:
+        """The locale of a database with this encoding that names none."""
+        return cls() if encoding == "UTF8" else cls(encoding=encoding, collate="C", ctype="C")
 
     def __str__(self) -> str:
         libc = self.collate if self.collate == self.ctype else f"{self.collate}/{self.ctype}"
@@ -112,10 +119,16 @@ def read_database(source: Session) -> Database:
 
 def new_locale(database: Database, capabilities: Capabilities) -> Locale:
     """Return the new database's locale: the source's, as far as the instances have it."""
-    if database.name == DATABASE:  # every cluster has it already
-        return Locale()
     wanted = database.locale
-    fallback = Locale().collate if wanted.encoding == "UTF8" else "C"
+    if database.name == DATABASE:  # it is created with the cluster, from the name of one locale
+        name = wanted.collate
+        is_possible = wanted.encoding == "UTF8" and wanted.provider == _LIBC
+        return (
+            Locale(collate=name, ctype=name)
+            if is_possible and capabilities.has_locale(name)
+            else Locale()
+        )
+    fallback = Locale.default_for(wanted.encoding).collate
     collate, ctype = (
         name if capabilities.has_locale(name) else fallback
         for name in (wanted.collate, wanted.ctype)
@@ -126,12 +139,22 @@ def new_locale(database: Database, capabilities: Capabilities) -> Locale:
     return Locale(encoding=wanted.encoding, collate=collate, ctype=ctype)
 
 
+def cluster_locale(databases: Iterable[Database], capabilities: Capabilities) -> str:
+    """The locale that a new cluster needs for these databases; empty for the default."""
+    for database in databases:
+        if database.name == DATABASE and (locale := new_locale(database, capabilities)) != Locale():
+            return locale.collate
+    return ""
+
+
 def check_database(database: Database, capabilities: Capabilities) -> Iterator[Finding]:
     """Yield the findings about a database's locale and settings that cannot be carried over."""
     locale = new_locale(database, capabilities)
     if str(locale) != str(database.locale):
         why = (
-            "every cluster has it" if database.name == DATABASE else "the instances lack the other"
+            "a cluster cannot be created with the other"
+            if database.name == DATABASE
+            else "the instances lack the other"
         )
         yield left_behind(
             f"the locale of the database {database.name}, {database.locale}. It gets {locale}, as "

@@ -14,7 +14,7 @@ from boreal.names import DATABASE, MASTER_USER
 from data_import.postgres.capabilities import Capabilities
 from data_import.postgres.checks import check_contents, matching, relations
 from data_import.postgres.contents import BEGIN_SNAPSHOT, copy_database, major_version
-from data_import.postgres.databases import check_database, read_database
+from data_import.postgres.databases import check_database, cluster_locale, read_database
 from data_import.postgres.roles import check_roles, create_roles, read_roles
 from data_import.postgres.search_path import check_functions
 from data_import.postgres.server import Server, column, run
@@ -63,6 +63,13 @@ class OneShot:
         for name in self._databases:
             findings += self._check_database(name)
         return list(dict.fromkeys(findings))
+
+    def cluster_locale(self) -> str:
+        """The locale of the database `postgres`, if that is copied; else empty."""
+        if DATABASE not in self._databases:
+            return ""
+        with self._server.at(DATABASE).session() as source:
+            return cluster_locale([read_database(source)], self._capabilities)
 
     def copy(self, job: Job) -> None:
         """Copy the roles, then each database as of one snapshot."""

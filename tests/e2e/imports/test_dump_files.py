@@ -54,7 +54,7 @@ def test_pg_dumpall_from_windows_keeps_roles_without_their_excess_rights(fleet, 
     text = client(server, "pg_dumpall", "--clean").replace(b"C.UTF-8", b"xx_XX.UTF-8")
     text = (text + FROM_RDS).replace(b"\n", b"\r\n")
     said = assert_imports(fleet, name, server, file(lzma.compress(codecs.BOM_UTF8 + text)))
-    assert "xx_XX.UTF-8. It gets UTF8 with C.UTF-8" in said
+    assert "xx_XX.UTF-8. It gets UTF8 with en_US.UTF-8" in said
     assert "reader in pg_read_server_files" in said
     assert "pg_catalog.pg_read_file" in said
     with imported(fleet, name, DATABASE, user="app", password="app-secret") as app:

@@ -96,6 +96,9 @@ def test_a_psql_script(fleet, name, tmp_path):
         client(server, "psql", "--no-psqlrc", f"--file={path}")
         for database in ("postgres", "shop"):
             assert state(imported(fleet, name, database)) == state(server.connect(database))
+    for database in ("postgres", "shop"):
+        with imported(fleet, name, database) as session:
+            assert session.execute("select 'apple' < 'Banana'").fetchall() == [(True,)]
     with imported(fleet, name, "shop", user="ann", password="ann-secret") as ann:
         assert ann.execute("select id from child order by 1").fetchall() == [(1,), (2,), (4,), (4,)]
 

@@ -9,7 +9,13 @@ import pytest
 
 from boreal.errors import BadUsage
 from data_import.postgres.capabilities import Capabilities
-from data_import.postgres.databases import Database, Locale, check_database, new_locale
+from data_import.postgres.databases import (
+    Database,
+    Locale,
+    check_database,
+    cluster_locale,
+    new_locale,
+)
 from data_import.postgres.roles import Membership, Role, check_roles, without_built_in
 from data_import.postgres.schema import without_maintain
 from data_import.postgres.server import Server
@@ -86,8 +92,10 @@ def test_what_roles_lose_is_listed():
         ("shop", Locale(collate="C.utf8", ctype="C.utf8"), None),
         ("shop", Locale(encoding="LATIN1", collate="C", ctype="C"), None),
         ("shop", Locale(encoding="LATIN1", collate="de_DE", ctype="de_DE"), "LATIN1 with C"),
-        ("shop", Locale(provider="i", provider_locale="sv"), "UTF8 with C.UTF-8"),
-        ("postgres", Locale(collate="C", ctype="C"), "UTF8 with C.UTF-8"),
+        ("shop", Locale(provider="i", provider_locale="sv"), "UTF8 with en_US.UTF-8"),
+        ("shop", Locale(collate="de_DE.UTF-8", ctype="de_DE.UTF-8"), "UTF8 with en_US.UTF-8"),
+        ("postgres", Locale(collate="C", ctype="C"), None),
+        ("postgres", Locale(encoding="LATIN1", collate="C", ctype="C"), "UTF8 with en_US.UTF-8"),
     ],
 )
 def test_a_changed_locale_is_listed(name, locale, expected):
@@ -102,6 +110,8 @@ def test_a_changed_locale_is_listed(name, locale, expected):
     )
     assert str(new_locale(database, IMAGE)) == (expected or str(locale))
     assert len(list(check_database(database, IMAGE))) == bool(expected)
+    keeps_own = name == "postgres" and not expected
+    assert cluster_locale([database], IMAGE) == (locale.collate if keeps_own else "")
 
 
 @pytest.mark.parametrize(
