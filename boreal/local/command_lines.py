@@ -34,10 +34,8 @@ _PROGRAMS = frozenset(
 
 
 def is_command_line(words: Sequence[str]) -> bool:
-    """Whether `words` are the command line of a Boreal process of any cluster. Release 1.0.0 ran no
-    launcher.
-    """
-    return tuple(words[1:3]) == AS_MODULE[1:3] and not _PROGRAMS.isdisjoint(words[3:5])
+    """Whether `words` are the command line of a Boreal process of any cluster."""
+    return tuple(words[1:4]) == AS_MODULE[1:] and not _PROGRAMS.isdisjoint(words[4:5])
 
 
 def is_instance(name: str) -> bool:

@@ -27,7 +27,7 @@ from data_import.mysql.baseline import Baseline
 from data_import.mysql.exactness import Logging, Verified, read_only_since
 from data_import.mysql.schema import Schema
 from data_import.mysql.target import target_session
-from data_import.source import Job, note
+from data_import.source import Job, begun_by_release_1, note
 
 _SLOW_BYTES = 100_000_000
 """The total size of tables from which comparing them at the cut-over stalls writes for seconds, so
@@ -160,9 +160,19 @@ def column_difference(source: Session, target: Session) -> str:
     return str(note(text, sorted({str(Name(*row[:2])) for row in odd}))) if odd else ""
 
 
+def last_verified(job: Job) -> Verified | None:
+    """The state at the last comparison of all tables, if any. Raises BadUsage for that of a release
+    before 2.0.
+    """
+    try:
+        return Verified.parse(job.notes.get(BASELINE, ""))
+    except ValueError as error:
+        raise begun_by_release_1(job) from error
+
+
 def is_current(job: Job, source: Session, target: Session) -> bool:
     """Whether all tables were compared, and nothing has invalidated that comparison since."""
-    verified = Verified.parse(job.notes.get(BASELINE, ""))
+    verified = last_verified(job)
     return verified is not None and not verified.lapse(source, target, read_only_since(target))
 
 
@@ -182,7 +192,7 @@ def slow_cutover_notes(job: Job, source: Session, target: Session) -> tuple[str,
 
 
 def _doubts(job: Job, source: Session, target: Session, since: str) -> dict[Name, str]:
-    if verified := Verified.parse(job.notes.get(BASELINE, "")):
+    if verified := last_verified(job):
         return verified.doubts(source, target, since)
     return dict.fromkeys(inventory.table_names(source), "no --verify has compared them")
 

@@ -70,12 +70,11 @@ class Verified(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Self | None:
-        """Parse the `json.dumps` of an instance. None for no text, or for an earlier release's."""
-        match json.loads(text or "[]"):
-            case [source, target, logging, since]:
-                return cls(Baseline(*source), Baseline(*target), Logging(*logging), since)
-            case _:
-                return None
+        """Parse the `json.dumps` of an instance. None for no text; ValueError for another."""
+        if not text:
+            return None
+        source, target, logging, since = json.loads(text)
+        return cls(Baseline(*source), Baseline(*target), Logging(*logging), since)
 
     def lapse(self, source: Session, target: Session, since: str) -> str:
         """Say which event has invalidated the last comparison of all tables; empty if none has.

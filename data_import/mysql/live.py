@@ -145,6 +145,7 @@ class LiveMysql:
 
     def finish(self, job: Job, wait_s: float) -> None:
         """Cut over, waiting up to `wait_s` for writes to stop. Repeatable after any failure."""
+        comparison.last_verified(job)  # a refusal must come before writes stall
         with self._address.connect() as source, target_session(job.target) as target:
             channel = Channel(target, Agent(self._place, job.name))
             cutover.Cutover(job, source, target, channel, self._schema).run(wait_s)

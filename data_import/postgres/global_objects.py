@@ -24,7 +24,7 @@ from data_import.postgres.roles import (
     update_roles,
 )
 from data_import.postgres.server import Session
-from data_import.source import Job, left_behind, note
+from data_import.source import Job, begun_by_release_1, left_behind, note
 
 _ROLES, _DATABASE = "role digests", "database digest"
 """The keys in `Job.notes` of each role's `_Copied`, and of the database's digest."""
@@ -51,7 +51,7 @@ def copy_changes(job: Job, source: Session, target: Session) -> None:
     present owner, privileges and settings. Repeatable after any failure.
     """
     roles, database = read_roles(source), read_database(source)
-    before, now = _recorded(job, target), _copies(roles)
+    before, now = _recorded(job), _copies(roles)
     changed = [role for role in roles if before.get(role.name) != now[role.name]]
     dropped = sorted(before.keys() - now.keys())
     has_new_properties = job.notes.get(_DATABASE) != digest_of(database)
@@ -78,9 +78,13 @@ def copy_changes(job: Job, source: Session, target: Session) -> None:
             job.reporter.notice(f"{finding.severity}: {finding}")
 
 
-def _recorded(job: Job, target: Session) -> Mapping[str, _Copied]:
-    if _ROLES not in job.notes:  # an earlier release began the import
-        return {role.name: _Copied() for role in read_roles(target)}
+def check_recorded(job: Job) -> None:
+    """Raise BadUsage unless `copy` has recorded the roles, which releases before 2.0 did not."""
+    if _ROLES not in job.notes:
+        raise begun_by_release_1(job)
+
+
+def _recorded(job: Job) -> Mapping[str, _Copied]:
     return {name: _Copied(*fields) for name, fields in json.loads(job.notes[_ROLES]).items()}
 
 

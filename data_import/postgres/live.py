@@ -134,6 +134,7 @@ class LivePostgres(OneShot):
         """
         replication = Replication(job.token)
         try:
+            global_objects.check_recorded(job)
             with self._server.session() as source, self._target(job).session() as target:
                 enabled = replication.is_enabled(target)
                 if enabled is None and _VERIFIED in job.notes:
@@ -171,6 +172,7 @@ class LivePostgres(OneShot):
 
         Dropping the subscription commits that; the rest can be repeated.
         """
+        global_objects.check_recorded(job)
         replication = Replication(job.token)
         with self._server.session() as source, self._target(job).session() as target:
             if replication.is_enabled(target) is not None:
@@ -237,8 +239,6 @@ class LivePostgres(OneShot):
         return Server.of(job.target, self._server.database)
 
     def _has_schema_changed(self, source: Session, job: Job) -> bool:
-        if _SCHEMA not in job.notes:
-            raise BadUsage("release 1.0 of Boreal began this import; use --abort and import again")
         digest = live_checks.schema_digest(self._server, source, Replication(job.token))
         return digest != job.notes[_SCHEMA]
 

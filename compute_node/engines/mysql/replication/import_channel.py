@@ -195,7 +195,7 @@ class ImportChannel:
             return
         ((uuid, sealed, user, by_gtid, applier, verifies),) = channel
         await session.execute("STOP REPLICA")
-        if verifies:  # an earlier release's channel never does, and its table lacks the column
+        if verifies:
             await self._provide_authorities(mysqld, session)
         self._is_green, self.hazard = user == blue_green.NAME, ""
         if not applier:
