@@ -17,7 +17,7 @@ import click
 import uvloop
 from aiohttp import web
 
-from aws_api import services
+from aws_api import log_encryption, services
 from aws_api.emulator import Emulator
 from aws_api.engines.interface import EngineParameters
 from aws_api.engines.mysql import MysqlParameters
@@ -39,7 +39,7 @@ from boreal.errors import BadUsage, BorealError, NotNow, UnknownOutcome, Unreach
 from boreal.local import aws, cluster, master_login
 from boreal.local import warehouse as local_warehouse
 from boreal.local.fleet import ENGINE
-from boreal.local.master_key import ensure_key_of
+from boreal.local.master_key import ensure_key_for_records
 from boreal.local.proxies import LoopbackProxies
 from boreal.local.proxy_processes import DetachedProxies
 from boreal.model.proxy_addresses import PublishedPorts
@@ -51,6 +51,8 @@ from boreal.rpc.generated.catalog_pb2 import Placement
 from boreal.rpc.identity import AUTHORITY_FILE, Identity
 from boreal.rpc.options import identity_options, take_identity
 from boreal.security.access_keys import AccessKeys
+from boreal.security.encrypted_output import encrypt_stderr
+from boreal.security.log_key import LogKey
 from boreal.system import user_text
 from boreal.system.credential_faults import CredentialFaults
 from boreal.system.port_range import parse_port_range
@@ -93,6 +95,8 @@ class ServerConfig:
     """The URL of the emulator of other AWS services. Overrides what `boreal aws-env` has set."""
     certificate: ssl.SSLContext | None = None
     """The TLS context for serving HTTPS; None for plain HTTP."""
+    master_key: Path | None = None
+    """In a container: the file of the fleet's master key, if it has one."""
 
 
 async def run(config: ServerConfig, control: RemoteCluster, deployment: Deployment) -> None:
@@ -128,9 +132,13 @@ async def _serve(config: ServerConfig, context: RdsContext) -> None:
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, ended.set)
     async with AsyncExitStack() as stack:
+        log_key = LogKey.in_directory(config.data_dir)
         running = await stack.enter_async_context(
-            services.running(context, config.data_dir / aws.NAME)
+            services.running(context, config.data_dir / aws.NAME, log_key)
         )
+        if config.master_key:
+            keep_key = partial(log_encryption.keep_key, context, log_key, config.master_key)
+            stack.callback(asyncio.create_task(services.keep_running(keep_key)).cancel)
         owner = "" if config.is_local else str(config.data_dir.absolute())
         backup = asyncio.create_task(services.keep_running(RecordsBackup(context, owner).run))
         stack.callback(backup.cancel)
@@ -189,7 +197,7 @@ def _local(data_dir: Path) -> tuple[RemoteCluster, Deployment]:
         exposed=fleet.exposure.is_external,
         parameters=_parameters(PostgresParameters(fleet.engine_dir, fleet.postgres)),
         has_archive=lambda: bool(cluster.load(data_dir).fleet.replicator_port),
-        ensure_master_key=partial(ensure_key_of, data_dir),
+        ensure_master_key=partial(ensure_key_for_records, data_dir),
         warehouse_address=partial(local_warehouse.address, data_dir),
         start_warehouse=partial(local_warehouse.ensure, data_dir),
         store_master_login=partial(master_login.store, data_dir),
@@ -285,6 +293,12 @@ _PORT = click.IntRange(1, 65535)
     help="The master user's initial password. After a rotation the new one is in --data-dir.",
 )
 @click.option(
+    "--master-key",
+    type=click.Path(path_type=Path, dir_okay=False),
+    help="The fleet's master key. With it, the logs and statements of encrypted clusters are "
+    "stored encrypted.",
+)
+@click.option(
     "--engine-dir",
     type=click.Path(path_type=Path),
     help="The directory of PostgreSQL's files.  [default: engine in --data-dir]",
@@ -308,11 +322,13 @@ def main(
     proxy_hosts: str,
     public_url: str,
     password_file: Path | None,
+    master_key: Path | None,
     engine_dir: Path | None,
     tls_dir: Path | None,
     insecure: bool,
 ) -> None:
     """Serve the APIs of RDS, its Data API and Secrets Manager for a fleet's clusters."""
+    encrypt_stderr()
     logs.start("aws")
     config = ServerConfig(
         data_dir=data_dir,
@@ -330,6 +346,7 @@ def main(
             return
         if not password_file:
             raise BadUsage("--control needs --password-file, too")
+        config = replace(config, master_key=master_key)
         identity = take_identity(tls_dir, insecure=insecure)
         if identity:
             config = replace(config, certificate=identity.public_context())

@@ -51,6 +51,7 @@ from aws_api.wire.server import Handler, UnsignedHandler
 from aws_api.wire.signature import Caller, IssuedSecrets
 from boreal.observability import logs
 from boreal.observability.metrics import Collect
+from boreal.security.log_key import LogKey
 
 Loop = Callable[[], Coroutine[Any, Any, object]]
 
@@ -72,18 +73,22 @@ class Services:
 
 
 @asynccontextmanager
-async def running(context: RdsContext, directory: Path) -> AsyncIterator[Services]:
-    """Run the services. They keep their files in `directory`."""
+async def running(
+    context: RdsContext, directory: Path, log_key: LogKey | None = None
+) -> AsyncIterator[Services]:
+    """Run the services. They keep their files in `directory`, with logs and statements under
+    `log_key` once that exists.
+    """
     async with AsyncExitStack() as stack:
         stack.callback(context.account.close)
         stack.push_async_callback(context.warehouse.close)
         secrets = SecretsManager(context)
         metrics = MetricStore(directory, context.clock)
         stack.callback(metrics.close)
-        samples = InsightsStore(directory / "insights.sqlite", context.clock)
+        samples = InsightsStore(directory / "insights.sqlite", context.clock, key=log_key)
         stack.push_async_callback(samples.close)
         insights = Collector(context, samples, metrics)
-        log_store = LogStore(directory / "logs.sqlite", context.clock)
+        log_store = LogStore(directory / "logs.sqlite", context.clock, key=log_key)
         stack.callback(log_store.close)
         notices = notifications.open_file(directory)
         stack.callback(notices.close)

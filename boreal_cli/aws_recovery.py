@@ -15,7 +15,7 @@ from boreal.concurrency.load_aware_timeout import LoadAwareTimeout
 from boreal.errors import BorealError, NotNow
 from boreal.local import aws, cluster
 from boreal.local.cluster import ClusterConfig
-from boreal.local.master_key import ensure_key_of
+from boreal.local.master_key import ensure_key_for_records
 from boreal.local.processes import LocalProcesses
 from boreal.names import AWS_RECORDS_FILE
 from boreal.operations.aws import serve
@@ -62,7 +62,7 @@ def adopt(place: Place, archive: ArchiveAccess, fleet: str, echo: Callable[[str]
         asyncio.run(store())
         echo(f"{_WHAT} are in this fleet's archive; restart its AWS API, which then adds them")
         return
-    ensure_key_of(place.fleet.directory)
+    ensure_key_for_records(place.fleet.directory)
     asyncio.run(store())
     _restart(cluster.load(place.fleet.directory), 0, echo)
 

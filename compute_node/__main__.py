@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 import signal
 import sys
 from collections.abc import Sequence
@@ -26,6 +27,9 @@ from boreal.rpc.edge import listen, make_server, stop_server
 from boreal.rpc.generated import aws_tunnel_pb2_grpc, compute_pb2_grpc, logins_pb2_grpc
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
+from boreal.security import encrypted_log_file
+from boreal.security.encrypted_output import encrypt_stderr
+from boreal.security.log_key import LogKey
 from boreal.system import user_text
 from boreal.system.files import make_public_directory
 from boreal.system.syscalls import check_kernel
@@ -58,6 +62,8 @@ async def serve(config: ComputeConfig, engine_class: type[Engine]) -> bool:
     make_public_directory(config.data_dir)
     if config.encrypted_storage:
         instance_cache.mark_encrypted(config.data_dir)
+    if config.log_key:  # the fleet may have got its key since this instance's last run
+        encrypted_log_file.encrypt_files(config.log_dir, config.log_key)
     engine = engine_class(config)
     if risk := untested(engine.name, engine.info.version):
         _log.warning("the engine's version is untested", why=risk)
@@ -92,6 +98,8 @@ async def serve(config: ComputeConfig, engine_class: type[Engine]) -> bool:
         await stop_server(server, grace_s=1)
     if instance_cache.is_marked_encrypted(config.data_dir):
         instance_cache.delete_cache(config.data_dir)
+        if config.log_key is None and config.log_dir.exists():  # a container has no key
+            shutil.rmtree(config.log_dir)
     return not signalled.is_set()
 
 
@@ -257,9 +265,11 @@ def main(
     **fields: Any,
 ) -> None:
     """Run one compute node: a database server on a Boreal volume."""
+    encrypt_stderr()
     logs.start(name)
     try:
         engine_class = engine_named(engine)
+        log_key = LogKey.of_process()
         config = ComputeConfig(
             name=InstanceName(name),
             data_dir=data_dir.absolute(),
@@ -271,6 +281,7 @@ def main(
             settings=engine_class.parse_settings(setting),
             access_keys=access_keys.absolute() if access_keys else None,
             tls_dir=tls_dir.absolute() if tls_dir else None,
+            log_key=log_key if log_key and log_key.exists() else None,
             **fields,  # the options that are fields of ComputeConfig as they stand
         )
         if identity := take_identity(config.tls_dir, insecure=insecure):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
+from boreal.security.log_key import LogKey
 from boreal.system.advice import Selection
 from boreal.types import InstanceName
 
@@ -79,6 +80,8 @@ class ComputeConfig:
     """Whether a volume that this instance creates must be encrypted at rest."""
     encrypted_storage: bool = False
     """Whether the storage nodes encrypt every volume, also one that does not require it."""
+    log_key: LogKey | None = None
+    """The key of the server's log files; None if they are in plain text."""
     loopback_network: int = 0
     """The second octet N of a local cluster's endpoint addresses, 127.N.x.y."""
     instance_domain: str = ""

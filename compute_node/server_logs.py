@@ -4,17 +4,21 @@ The server appends to TYPE.log, so it never waits for the agent. At `ROTATE_AT_B
 hour of its first entry has passed, the agent renames that file to TYPE.log.N, where N rises from 0,
 and deletes the oldest. A *position* is N and an offset in one number; TYPE.log counts as the next
 N. Reading blocks: do it in a thread.
+
+With a log key the files are encrypted, and the agent appends to them for the server (`log_spool`).
+Positions and sizes are those of the text.
 """
 
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import os
 import re
 import secrets
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -23,6 +27,8 @@ from typing import BinaryIO, Final, NoReturn
 from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import BadUsage
 from boreal.observability import logs
+from boreal.security import encrypted_log_file
+from boreal.security.log_key import LogKey
 from boreal.system.accounts import Account
 
 LOG_TYPES: Final = ("postgresql", "csvlog", "error", "slowquery", "general")
@@ -49,7 +55,7 @@ _ENTRY_TIME: Final = re.compile(rb"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d)(?:\.\d+)?
 _log = logs.Log()
 
 
-def prepare_directory(directory: Path, account: Account) -> None:
+def prepare_directory(directory: Path, account: Account, key: LogKey | None = None) -> None:
     """Create the directory of the logs, unless it exists, for a server of that account.
 
     Call it before each start: it rotates the logs of an earlier hour, which no server has open.
@@ -58,7 +64,7 @@ def prepare_directory(directory: Path, account: Account) -> None:
     if not directory_id(directory):
         (directory / f"{_ID_PREFIX}{secrets.token_hex(8)}").touch(exist_ok=False)
     account.own(directory)
-    for log in (ServerLog(directory, each) for each in LOG_TYPES):
+    for log in (ServerLog(directory, each, key=key) for each in LOG_TYPES):
         with suppress(OSError):  # `rotate_if_due` will report it
             if log.is_due():
                 log.rotate()
@@ -109,11 +115,19 @@ class ServerLog:
     It has no state, so any number of objects may read while one rotates.
     """
 
-    def __init__(self, directory: Path, log_type: str, rotate_at_bytes: int = ROTATE_AT_BYTES):
+    def __init__(
+        self,
+        directory: Path,
+        log_type: str,
+        rotate_at_bytes: int = ROTATE_AT_BYTES,
+        *,
+        key: LogKey | None = None,
+    ) -> None:
         if log_type not in LOG_TYPES:
             raise BadUsage(f"the types of logs are {', '.join(LOG_TYPES)}")
         self.path = directory / f"{log_type}.log"
         self._rotate_at_bytes = rotate_at_bytes
+        self._key = key
 
     def state(self) -> tuple[int, int]:
         """The inode and size of the file that is written; zeros if there is none. It is cheap."""
@@ -138,8 +152,8 @@ class ServerLog:
         """Whether the log has reached its size limit, or began in another hour. It is cheap."""
         if self.state()[1] >= self._rotate_at_bytes:
             return True
-        with _open(self.path) as file:
-            began_at = _first_entry_time(file) if file else None
+        with self._open(self.path) as file:
+            began_at = self._first_entry_time(file) if file else None
         return began_at is not None and began_at // _HOUR_S != time.time() // _HOUR_S
 
     def rotate(self) -> None:
@@ -169,7 +183,7 @@ class ServerLog:
         If the newest file is rotated meanwhile, its new name exists by the second `_open`.
         """
         path = self.path if number == newest else None
-        with _open(path) as written, _open(self._rotated(number)) as rotated:
+        with self._open(path) as written, self._open(self._rotated(number)) as rotated:
             yield rotated or written
 
     def _statuses(self, oldest: int = 0) -> list[tuple[int, os.stat_result]]:
@@ -185,11 +199,11 @@ class ServerLog:
         numbers = self._numbers()
         for number in numbers:
             with self._opened(number, numbers[-1]) as file:
-                if file and (status := os.fstat(file.fileno())).st_size:
+                if file and (size_bytes := self._text_bytes(status := os.fstat(file.fileno()))):
                     yield LogFile(
                         position=number << _OFFSET_BITS,
-                        size_bytes=status.st_size,
-                        began_at=_first_entry_time(file) or status.st_mtime,
+                        size_bytes=size_bytes,
+                        began_at=self._first_entry_time(file) or status.st_mtime,
                         written_at=status.st_mtime,
                         is_rotated=number != numbers[-1],
                     )
@@ -203,16 +217,18 @@ class ServerLog:
         if not files:
             return Piece(position=position, settled=True)
         number, status = files[0]
-        after_gap = number != wanted or offset > status.st_size  # the latter: the machine crashed
-        offset = min(offset, status.st_size) if number == wanted else 0
-        if offset == status.st_size and files[1:] and _is_older(status.st_ctime, _CLOSED_S):
+        size_bytes = self._text_bytes(status)
+        after_gap = number != wanted or offset > size_bytes  # the latter: the machine crashed
+        offset = min(offset, size_bytes) if number == wanted else 0
+        if offset == size_bytes and files[1:] and _is_older(status.st_ctime, _CLOSED_S):
             after_gap |= files[1][0] != number + 1
             files, offset = files[1:], 0
             number, status = files[0]
+            size_bytes = self._text_bytes(status)
         with self._opened(number, files[-1][0]) as file:
-            most_bytes = min(most_bytes, status.st_size - offset)
-            data = os.pread(file.fileno(), most_bytes, offset) if file else b""
-        at_end = offset + len(data) == status.st_size
+            most_bytes = min(most_bytes, size_bytes - offset)
+            data = self._read(file, most_bytes, offset) if file else b""
+        at_end = offset + len(data) == size_bytes
         return Piece(
             position=number << _OFFSET_BITS | offset,
             data=data,
@@ -221,10 +237,41 @@ class ServerLog:
             settled=at_end and _is_older(status.st_mtime, _SETTLED_S),
         )
 
+    def _text_bytes(self, status: os.stat_result) -> int:
+        return encrypted_log_file.text_bytes(status.st_size) if self._key else status.st_size
 
-async def keep_rotating(directory: Path, *log_types: str) -> NoReturn:
+    def _read(self, file: BinaryIO, most_bytes: int, offset: int) -> bytes:
+        if self._key:
+            return encrypted_log_file.read(file.fileno(), most_bytes, offset, self._key)
+        return os.pread(file.fileno(), most_bytes, offset)
+
+    @contextmanager
+    def _open(self, path: Path | None) -> Iterator[BinaryIO | None]:
+        """Open a log file without following a symbolic link, or yield None if it is missing.
+
+        The directory is the server's, so a link there must not make the agent read another file.
+        """
+        file = None
+        with suppress(FileNotFoundError):
+            if path is not None:
+                flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
+                file = os.fdopen(os.open(path, flags), "rb", 0)
+        with file or nullcontext():
+            if file and self._key:
+                fcntl.flock(file, fcntl.LOCK_SH)
+            yield file
+
+    def _first_entry_time(self, file: BinaryIO) -> float | None:
+        """The Unix time of a file's first entry; None if it has none, such as only a heading."""
+        if found := _ENTRY_TIME.search(self._read(file, _HEAD_BYTES, 0)):
+            with suppress(ValueError):
+                return datetime.fromisoformat(found[1].decode()).replace(tzinfo=UTC).timestamp()
+        return None
+
+
+async def keep_rotating(directory: Path, *log_types: str, key: LogKey | None = None) -> NoReturn:
     """Rotate these logs whenever that is due. The server must open the file for each write."""
-    rotated = [ServerLog(directory, each) for each in log_types]
+    rotated = [ServerLog(directory, each, key=key) for each in log_types]
     while True:
         for log in rotated:
             await log.rotate_if_due()
@@ -255,31 +302,6 @@ class Tail:
         self._position = piece.end
         self._read_at = state if piece.settled and not piece.has_more else None
         return piece
-
-
-@contextmanager
-def _open(path: Path | None) -> Iterator[BinaryIO | None]:
-    """Open a log file without following a symbolic link, or yield None if it is missing.
-
-    The directory is the server's, so a link there must not make the agent read another file.
-    """
-    file = None
-    with suppress(FileNotFoundError):
-        if path is not None:
-            file = os.fdopen(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb", 0)
-    try:
-        yield file
-    finally:
-        if file is not None:
-            file.close()
-
-
-def _first_entry_time(file: BinaryIO) -> float | None:
-    """The Unix time of a log file's first entry; None if it has none, such as only a heading."""
-    if found := _ENTRY_TIME.search(os.pread(file.fileno(), _HEAD_BYTES, 0)):
-        with suppress(ValueError):
-            return datetime.fromisoformat(found[1].decode()).replace(tzinfo=UTC).timestamp()
-    return None
 
 
 def _is_older(unix_time: float, seconds: float) -> bool:

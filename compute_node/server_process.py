@@ -6,7 +6,7 @@ import asyncio
 import os
 import subprocess
 import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -37,8 +37,16 @@ class ServerProcess:
     """A running child process in a session of its own."""
 
     def __init__(
-        self, command: Sequence[str], *, env: Mapping[str, str], cwd: Path, **options: Any
+        self,
+        command: Sequence[str],
+        *,
+        env: Mapping[str, str],
+        cwd: Path,
+        on_exit: Callable[[], None] = lambda: None,
+        **options: Any,
     ) -> None:
+        """Start `command`. `on_exit` is called when it has ended, before `exited` returns."""
+        self._call_on_exit = on_exit
         # Not through the event loop: uvloop cannot start a child as another account.
         self._process: subprocess.Popen[bytes] = subprocess.Popen(
             command,
@@ -57,6 +65,7 @@ class ServerProcess:
         asyncio.get_running_loop().remove_reader(descriptor)
         os.close(descriptor)
         self._process.wait()  # reap it: a zombie's lock files still count as held
+        self._call_on_exit()
         self._exited.set()
 
     @property

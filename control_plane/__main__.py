@@ -17,6 +17,7 @@ from boreal.model.regions import DEFAULT_REGION, check_region
 from boreal.names import ENGINE_TITLES, ENVIRONMENT_PREFIX
 from boreal.observability import logs
 from boreal.rpc.options import identity_options, take_identity
+from boreal.security.encrypted_output import encrypt_stderr
 from boreal.system.files import allow_open_files
 from boreal.system.takeover import allow_takeover
 from control_plane.fleet.replacement import REPLACE_AFTER_S
@@ -176,6 +177,7 @@ def main(
         chosen = _runtime(runtime, launch)  # first: the local runtime forks
         if launch is None:
             chosen.builds = ImageBuilds(engine_dir or data_dir / "engine")
+        encrypt_stderr()
         logs.start("control")
         identity = take_identity(tls_dir, insecure=insecure)
         config = ControlConfig(

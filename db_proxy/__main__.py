@@ -26,6 +26,7 @@ from boreal.concurrency.tasks import Tasks, task_group
 from boreal.observability import logs
 from boreal.rpc import delimited
 from boreal.rpc.generated.proxy_pb2 import FromProxy, TokenAnswer, TokenQuestion, ToProxy
+from boreal.security.encrypted_output import encrypt_stderr
 from boreal.system.files import allow_open_files
 from boreal.system.socket_paths import bind
 from db_proxy.errors import CONNECTION_LOST, Rejection
@@ -141,6 +142,7 @@ if __name__ == "__main__":
     _path = Path(sys.argv[1]) if sys.argv[1:] else None
     if not (_path.suffix == ".sock" if _path else stat.S_ISSOCK(fstat(0).st_mode)):
         sys.exit("The AWS API starts this program, for `aws rds create-db-proxy`.")
+    encrypt_stderr()
     logs.start("proxy")
     allow_open_files()
     gc.freeze()

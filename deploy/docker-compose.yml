@@ -316,7 +316,7 @@ services:
     <<: *service
     extends: {file: docker-compose.addresses.yml, service: "aws-${BOREAL_ADDRESSES:-all}"}
     container_name: ${BOREAL_PREFIX-}aws
-    command: [aws_api]
+    command: [aws_api, --master-key=/etc/boreal/master.key]
     environment:
       BOREAL_CONTROL: ${BOREAL_PREFIX-}control:7000
       BOREAL_TLS_DIR: /etc/boreal/tls
@@ -338,6 +338,7 @@ services:
     extra_hosts: ["host.docker.internal:host-gateway"]
     volumes:
       - aws:/var/lib/boreal/data
+      - {<<: *secret, source: "${BOREAL_SECRETS:-./secrets}/master.key", target: /etc/boreal/master.key}
       - {<<: *secret, source: "${BOREAL_SECRETS:-./secrets}/master-password", target: /etc/boreal/master-password}
       - {<<: *secret, source: "${BOREAL_SECRETS:-./secrets}/access-keys.json", target: /etc/boreal/access-keys.json}
       - {<<: *secret, source: "${BOREAL_SECRETS:-./secrets}/tls/aws", target: /etc/boreal/tls}

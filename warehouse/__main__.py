@@ -27,6 +27,7 @@ from boreal.rpc.generated.warehouse_pb2_grpc import add_IntegrationsServicer_to_
 from boreal.rpc.generated.warehouse_query_pb2_grpc import add_QueriesServicer_to_server
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
+from boreal.security.encrypted_output import encrypt_stderr
 from warehouse.connectors import EngineConnectors
 from warehouse.data_dir import owned
 from warehouse.query.limits import Limits, limit_options
@@ -134,6 +135,7 @@ def _exit_after(seconds: float) -> None:
 @identity_options
 def main(data_dir: Path, tls_dir: Path | None, insecure: bool, **fields: Any) -> None:
     """Run the warehouse: zero-ETL integrations, and SQL statements on their tables."""
+    encrypt_stderr()
     logs.start(WAREHOUSE)
     config = Config(data_dir=data_dir.absolute(), **fields)
     try:

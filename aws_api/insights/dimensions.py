@@ -10,7 +10,7 @@ from aws_api.insights.samples import STATEMENT, UNKNOWN
 
 LISTED_BYTES: Final = 500
 """How many bytes of a statement's text appear in lists."""
-_TEXT: Final = f"coalesce(listed(text), '{UNKNOWN}')"
+_TEXT: Final = f"coalesce(listed(decrypted(text)), '{UNKNOWN}')"
 _DB_ID: Final = "coalesce(nullif(db_id, ''), 'pi-' || substr(name, 1, 16))"
 
 

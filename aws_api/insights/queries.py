@@ -100,7 +100,7 @@ def find_source(db: Connection, resource_id: str) -> StoredSource | None:
 def statement_text(db: Connection, source: int, identifier: str) -> str | None:
     """The full stored text of a statement or a tokenized statement; None if it is unknown."""
     row = db.execute(
-        "select text from terms where (source, kind, name) = (?, ?, ?)",
+        "select decrypted(text) from terms where (source, kind, name) = (?, ?, ?)",
         (source, STATEMENT, identifier),
     ).fetchone()
     return row[0] if row else None

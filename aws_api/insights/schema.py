@@ -14,6 +14,8 @@ from aws_api.insights import statistics
 from aws_api.insights.folding import COLUMNS, Limits
 
 VERSION: Final = 1
+ENCRYPTED_VERSION: Final = 2
+"""The format in which `terms.text` is encrypted."""
 DAY_S: Final = 86400
 OTHER_ID: Final = 0
 """The id in `terms` of the placeholder for dimension values that were dropped to save space."""

@@ -10,9 +10,10 @@ from typing import Final, NoReturn
 
 from aws_api.insights import queries, retention, schema, writing
 from aws_api.insights.samples import Sample, Source
-from aws_api.sqlite_file import SqliteFile
+from aws_api.sqlite_file import EncryptedColumn, SqliteFile
 from boreal.errors import NotNow
 from boreal.observability import logs
+from boreal.security.log_key import LogKey
 from boreal.system.wall_clock import SettledClock
 
 BOUND_BYTES: Final = 192 << 20
@@ -32,10 +33,20 @@ class InsightsStore:
     """
 
     def __init__(
-        self, path: Path, clock: Callable[[], float], *, bound_bytes: int = BOUND_BYTES
+        self,
+        path: Path,
+        clock: Callable[[], float],
+        *,
+        bound_bytes: int = BOUND_BYTES,
+        key: LogKey | None = None,
     ) -> None:
-        """Open or create the file at `path`. `clock` returns Unix time."""
-        self._file = SqliteFile(path, schema=schema.SCHEMA, version=schema.VERSION)
+        """Open or create the file at `path`. `clock` returns Unix time. Statements are encrypted
+        from when `key` exists.
+        """
+        texts = EncryptedColumn(
+            table="terms", name="text", key=key, version=schema.ENCRYPTED_VERSION
+        )
+        self._file = SqliteFile(path, schema=schema.SCHEMA, version=schema.VERSION, column=texts)
         self._clock = clock
         self._bound_bytes = bound_bytes
         self._waiting: dict[Source, list[Sample]] = {}

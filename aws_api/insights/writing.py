@@ -110,7 +110,7 @@ def _term_ids(
     used = f"used_{tier.resolution_s}"
     upsert = f"""
         insert into terms (source, {used}, kind, name, parent, db_id, text)
-        values (?, ?, ?, ?, ?, ?, ?) on conflict do update set
+        values (?, ?, ?, ?, ?, ?, encrypted(?)) on conflict do update set
             {used} = max({used}, excluded.{used}),
             db_id = coalesce(nullif(excluded.db_id, ''), db_id),
             text = coalesce(excluded.text, text)

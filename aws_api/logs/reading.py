@@ -68,7 +68,8 @@ def _rows(tables: Tables, column: str, key: int, times: range, token: _Token) ->
     """
     beyond, order = (">", "asc") if token.forward else ("<=", "desc")
     select = (
-        "select at_ms, id, stream_id, ingested_ms, size_bytes, message"  # noqa: S608
+        "select at_ms, id, stream_id, ingested_ms, size_bytes,"  # noqa: S608
+        " iif(typeof(message) = 'text', message, decrypted(message))"
         f" from events where {column} = ? and"
     )
     first, last = times.start, times.stop - 1

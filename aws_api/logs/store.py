@@ -9,8 +9,9 @@ from itertools import accumulate
 from pathlib import Path
 from typing import Final, NoReturn
 
-from aws_api.logs.tables import FORMAT, SCHEMA, Event, Tables
-from aws_api.sqlite_file import SqliteFile
+from aws_api.logs.tables import ENCRYPTED_FORMAT, FORMAT, SCHEMA, Event, Tables
+from aws_api.sqlite_file import EncryptedColumn, SqliteFile
+from boreal.security.log_key import LogKey
 from boreal.system.wall_clock import SettledClock
 
 LIMIT_BYTES: Final = 192 << 20
@@ -31,16 +32,27 @@ class LogStore:
     """Log groups, streams and events, bounded by `limit_bytes` and by each group's retention."""
 
     def __init__(
-        self, path: Path, clock: Callable[[], float], limit_bytes: int = LIMIT_BYTES
+        self,
+        path: Path,
+        clock: Callable[[], float],
+        limit_bytes: int = LIMIT_BYTES,
+        *,
+        key: LogKey | None = None,
     ) -> None:
-        self._file = SqliteFile(path, schema=SCHEMA, version=FORMAT)
+        """Open or create the file at `path`. Events are encrypted from when `key` exists."""
+        self._messages = EncryptedColumn(
+            table="events", name="message", key=key, version=ENCRYPTED_FORMAT
+        )
+        self._file = SqliteFile(path, schema=SCHEMA, version=FORMAT, column=self._messages)
         self._clock = clock
         self._limit_bytes = limit_bytes
 
     async def run[T](self, work: Callable[[Tables], T]) -> T:
         """Run `work` as one transaction, in a thread. Raises NotNow if the disk is full."""
         now_ms = int(self._clock() * 1000)
-        return await self._file.run(lambda file: work(Tables(file, now_ms, self._limit_bytes)))
+        return await self._file.run(
+            lambda file: work(Tables(file, now_ms, self._limit_bytes, self._messages))
+        )
 
     async def expire(self, settled_s: float) -> None:
         """Delete the events that had expired by `settled_s`, in short transactions.

@@ -12,10 +12,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
-from aws_api.sqlite_file import used_bytes
+from aws_api.sqlite_file import EncryptedColumn, used_bytes
 from aws_api.wire.errors import AwsError
 
 FORMAT: Final = 1
+ENCRYPTED_FORMAT: Final = 2
+"""The format in which `events.message` is encrypted."""
 SCHEMA: Final = """
 create table groups (
     id integer primary key autoincrement, name text not null unique, created_ms integer not null,
@@ -84,7 +86,14 @@ class Stream(NamedTuple):
 class Tables:
     """Reads and changes the tables. Methods raise AwsError with the codes of CloudWatch Logs."""
 
-    def __init__(self, connection: sqlite3.Connection, now_ms: int, limit_bytes: int) -> None:
+    def __init__(
+        self,
+        connection: sqlite3.Connection,
+        now_ms: int,
+        limit_bytes: int,
+        messages: EncryptedColumn,
+    ) -> None:
+        self._messages = messages
         self.connection = connection
         self.now_ms = now_ms
         self._limit_bytes = limit_bytes
@@ -196,11 +205,12 @@ class Tables:
         if not events:
             return
         sizes = [each.size_bytes for each in events]
+        message = "encrypted(?)" if self._messages.is_due() else "?"  # spares a call for each row
         self.connection.executemany(
-            "insert into events values (null, ?, ?, ?, ?, ?, ?)",
+            f"insert into events values (null, ?, ?, ?, ?, ?, {message})",  # noqa: S608
             (
-                (stream.group_id, stream.id, at_ms, self.now_ms, size_bytes, message)
-                for (at_ms, message), size_bytes in zip(events, sizes, strict=True)
+                (stream.group_id, stream.id, at_ms, self.now_ms, size_bytes, text)
+                for (at_ms, text), size_bytes in zip(events, sizes, strict=True)
             ),
         )
         self.connection.execute(

@@ -13,6 +13,7 @@ from boreal.local import cluster, init_progress, master_login, pending_change, t
 from boreal.local.aws import NAME as AWS
 from boreal.local.fleet import ENGINE, KEY_FINGERPRINT, KEY_HISTORY, MASTER_KEY
 from boreal.names import CONTROL, INSTANCE_NAMES, REPLICATOR, WAREHOUSE, is_storage_node
+from boreal.security import log_key
 
 IMPORT_SOURCE = "import-source"
 """The file that holds the URL of an unfinished import's source, with its password."""
@@ -44,6 +45,8 @@ _DATA = frozenset(
         WAREHOUSE,
         KEY_FINGERPRINT,
         KEY_HISTORY,
+        log_key.FILE,
+        log_key.PENDING_FILE,
         IMPORT_SOURCE,
         master_login.FILE,
         _CUSTOM_ENDPOINTS,

@@ -15,9 +15,11 @@ from contextlib import suppress
 from pathlib import Path
 
 from boreal.errors import BadUsage
+from boreal.local import log_encryption
 from boreal.local.cluster import ClusterConfig, editing, where_option
 from boreal.local.fleet import KEY_FINGERPRINT, MASTER_KEY, FleetConfig
 from boreal.security.encryption import KEY_BYTES, Keys, write_history
+from boreal.security.log_key import LogKey
 from boreal.system.files import sync_directory, sync_file, write_atomic
 
 
@@ -27,10 +29,16 @@ def keys_of(fleet: FleetConfig) -> Keys:
 
 
 def ensure_master_key(fleet: FleetConfig) -> None:
-    """Make the key file, unless the fleet has or had a key. The caller holds `cluster.locked`.
+    """Make the master key and the log key for an encrypted cluster, unless the fleet has or had
+    them. The caller holds `cluster.locked`.
 
     Raises BadUsage if the file is missing or has another key than the fleet's data needs.
     """
+    _ensure_key_file(fleet)
+    LogKey.in_directory(fleet.directory).store(keys_of(fleet))
+
+
+def _ensure_key_file(fleet: FleetConfig) -> None:
     if not needed_fingerprint(fleet):
         make_key_file(fleet.master_key_file)
     check_master_key(fleet)
@@ -38,9 +46,15 @@ def ensure_master_key(fleet: FleetConfig) -> None:
 
 
 def ensure_key_of(directory: Path) -> None:
-    """Create or check the master key of the fleet in `directory`, under the fleet's lock."""
+    """Create or check the keys of the fleet in `directory`, under the fleet's lock."""
     with editing(directory) as first:
         ensure_master_key(first.fleet)
+
+
+def ensure_key_for_records(directory: Path) -> None:
+    """Create or check only the master key, under which the AWS API archives its records."""
+    with editing(directory) as first:
+        _ensure_key_file(first.fleet)
 
 
 def make_key_file(file: Path) -> None:
@@ -73,13 +87,25 @@ def check_master_key(fleet: FleetConfig) -> None:
 
 
 def record_master_key(fleet: FleetConfig) -> None:
-    """Remember which key the fleet has, once that is checked. The caller holds `cluster.locked`."""
+    """Remember which key the fleet has, once that is checked, and wrap the log key with it. The
+    caller holds `cluster.locked`.
+    """
     keys = keys_of(fleet)
     if _recorded_fingerprint(fleet) != keys.name:
         _sync_key_file(fleet.master_key_file)
         if history := keys.history():
             write_history(fleet.key_history_file, history)
         write_atomic(fleet.directory / KEY_FINGERPRINT, keys.name + "\n")
+    if (log_key := LogKey.in_directory(fleet.directory)).exists():
+        log_key.store(keys)
+    elif fleet.encrypted or any(fingerprints_on(fleet, node) for node in fleet.storage_names):
+        log_encryption.migrate(fleet.directory, keys)
+
+
+def delete_orphaned_log_key(fleet: FleetConfig) -> None:
+    """Delete the log key of a stopped fleet if the user has given up its master key."""
+    if not needed_fingerprint(fleet):
+        log_encryption.give_up(fleet.directory)
 
 
 def preserve_for_archive(fleet: FleetConfig, tell: Callable[[str], None]) -> None:

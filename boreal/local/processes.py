@@ -24,6 +24,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
+from functools import cached_property
 from pathlib import Path
 
 import psutil
@@ -33,11 +34,14 @@ from boreal.concurrency import locks
 from boreal.concurrency.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.errors import BadUsage, ProcessFailed
 from boreal.local import fork_server, process_record, process_tree, throwaway
-from boreal.local.cluster import where_option
+from boreal.local.cluster import fleet_of, where_option
 from boreal.local.process_record import ProcessState, ProcessStatus, Record
 from boreal.model import instance_cache
 from boreal.names import CONTROL, INSTANCE_NAMES
 from boreal.observability import log_files, logs
+from boreal.security.encrypted_output import decrypt_lines
+from boreal.security.log_key import VARIABLE as LOG_KEY_VARIABLE
+from boreal.security.log_key import LogKey
 from boreal.system import environment
 from boreal.system.files import make_private_directory, write_atomic
 
@@ -71,6 +75,11 @@ class LocalProcesses:
         self._tell = tell
         self._run = directory / "run"
         self._logs = directory / "logs"
+
+    @cached_property
+    def log_key(self) -> LogKey:
+        """The fleet's log key, which need not exist."""
+        return LogKey.in_directory(fleet_of(self._directory))
 
     def log_path(self, name: str) -> Path:
         """The path of the log file that receives a process's output."""
@@ -199,6 +208,12 @@ class LocalProcesses:
         except OSError as error:  # it must not keep the other processes running
             self._tell(f"{name} keeps rows in plain text: cannot delete its cache: {error}")
 
+    def delete_encrypted_caches(self, names: Iterable[str]) -> None:
+        """Delete the caches of those ended processes that are instances of an encrypted cluster."""
+        for name in names:
+            if instance_cache.is_marked_encrypted(self._directory / name):
+                self.delete_cache(name)
+
     def kill(self, name: str) -> int:
         """Kill -9 the process and its children: nothing of it survives. Returns its pid."""
         tree = process_tree.freeze(self._living(name))
@@ -247,13 +262,14 @@ class LocalProcesses:
         _end([process_tree.tree(process) for process in processes], STOP_TIMEOUT_S)
 
     def last_lines(self, name: str, count: int = 12) -> list[str]:
-        """The end of the process's log, for an error message."""
-        lines: list[str] = []
+        """The end of the process's log, decrypted if its key is at hand."""
+        lines: list[bytes] = []
         for file in reversed(log_files.oldest_first(self.log_path(name))):
             if len(lines) < count:
-                with suppress(FileNotFoundError), file.open(errors="replace") as log:
+                with suppress(FileNotFoundError), file.open("rb") as log:
                     lines[:0] = deque(log, maxlen=count - len(lines))
-        return [line.rstrip("\n") for line in lines]
+        written = decrypt_lines(b"".join(lines), self.log_key).splitlines()
+        return [line.decode(errors="replace") for line in deque(written, maxlen=count)]
 
     def last_error(self, name: str) -> str:
         """The last error near the end of the log of the process's present run; else empty."""
@@ -327,7 +343,10 @@ class LocalProcesses:
         self, name: str, command: Sequence[str], lock: int, store: Mapping[str, str] | None = None
     ) -> int:
         throwaway.check_may_start(self._directory)
-        variables: Mapping[str, str] = environment.for_process(name, store)
+        variables: Mapping[str, str] = {
+            **environment.for_process(name, store),
+            LOG_KEY_VARIABLE: str(self.log_key.file),
+        }
         try:
             variables = throwaway.with_skipped_syncs(self._directory, variables)
             make_private_directory(self._logs)
@@ -398,9 +417,7 @@ class LocalProcesses:
                         self._marker(name).touch()
             with self._unwanted(names) as trees:
                 yield trees
-            for name in names:  # an agent that was killed has not done this itself
-                if instance_cache.is_marked_encrypted(self._directory / name):
-                    self.delete_cache(name)
+            self.delete_encrypted_caches(names)  # an agent that was killed has not done this itself
 
     @contextmanager
     def _unwanted(self, names: Iterable[str]) -> Iterator[_Trees]:

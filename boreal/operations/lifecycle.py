@@ -197,7 +197,10 @@ def discard(fleet: Path) -> None:
 
 
 def kill_all(fleet: Path) -> int:
-    """Kill -9 every process of a fleet, as the loss of its region would; return how many."""
+    """Kill -9 every process of a fleet, as the loss of its region would; return how many.
+
+    Then delete the caches of its encrypted clusters, as a stop does.
+    """
     killed = 0
     everywhere = [LocalProcesses(directory) for directory in (fleet, *cluster.others(fleet))]
     # The control plane first, or it would start the others again.
@@ -209,6 +212,8 @@ def kill_all(fleet: Path) -> int:
         with suppress(BadUsage):  # it does not run
             processes.kill(name)
             killed += 1
+    for processes in everywhere:
+        processes.delete_encrypted_caches(processes.names())
     return killed
 
 

@@ -110,6 +110,7 @@ def prepare_config(
     if before and not any(processes.status(name).alive for name in config.names):
         # The records of dead processes would restart them with their old command lines.
         processes.stop(*processes.names())
+        master_key.delete_orphaned_log_key(config.fleet)
         _await_ports(config, config.names)
         config, moved = allocation.with_free_ports(config)
         for old, new in moved.items():

@@ -17,12 +17,13 @@ counts nonces from zero and every process draws a new salt, so no nonce is reuse
 location is rewritten. A storage node's C code draws a salt of its own (storage_node.native_cipher).
 
 **Encrypted:** the WAL (storage_node.log.encrypted_file), imported pages and page images
-(storage_node.index), bundle contents and manifests, and replication slots.
+(storage_node.index), bundle contents and manifests, and replication slots. Logs have a key of their
+own (boreal.security.log_key).
 
 **Not encrypted:** the state file (epochs, LSNs, system identifier), file sizes and times, database,
 relation and block numbers, relation sizes, which record changed which page (`*.layer`), the length
 of a compressed page, and the end of the WAL. These reveal activity and how repetitive a page is.
-Process memory, swap and the instances' own files are out of scope.
+Process memory, swap and the instances' caches are out of scope.
 
 **Not detected:** rollback of a whole file or disk, which would need a counter outside the disk.
 Partial rollback mostly is: a WAL page is authenticated with the previous page's tag, and a page

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
@@ -12,6 +13,9 @@ from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.names import CONTROL, ENDPOINTS, REPLICATOR, WAREHOUSE, is_proxy, is_storage_node
 from boreal_cli.common import GlobalOptions, cluster_option, remote_place
+
+if TYPE_CHECKING:
+    from boreal.security.log_key import LogKey
 
 _FOLLOW_POLL_S = 0.1
 _ZONE = "zone-"
@@ -54,6 +58,7 @@ def logs(data_dir: Path, name: str, follow: bool, lines: int) -> None:
         return
     from boreal.local.processes import LocalProcesses
     from boreal.observability import log_files
+    from boreal.security.log_key import UNREADABLE
 
     processes, config = LocalProcesses(data_dir), cluster.load(data_dir)
     if not (is_storage_node(name) and processes.log_path(name).exists()):  # a removed node's stays
@@ -62,10 +67,24 @@ def logs(data_dir: Path, name: str, follow: bool, lines: int) -> None:
     if not path.exists():
         raise BadUsage(f"{name} has no log yet ({path}); `boreal up` starts the cluster")
     position = log_files.extent(path).stop
-    for line in processes.last_lines(name, lines):
+    last = processes.last_lines(name, lines)
+    if UNREADABLE in last:
+        _unlock(processes.log_key)
+    for line in last:
         click.echo(line)
     if follow:
-        _follow(path, position)
+        _follow(path, position, processes.log_key)
+
+
+def _unlock(key: LogKey) -> None:
+    try:
+        key.unlock()
+    except BadUsage as error:
+        where = cluster.where_option(key.file.parent)
+        raise BadUsage(
+            f"this log is encrypted: {error.message}. If the master key has moved, name its file "
+            f"with `boreal up{where} --master-key FILE`"
+        ) from error
 
 
 def _process(config: ClusterConfig, given: str) -> str:
@@ -75,14 +94,17 @@ def _process(config: ClusterConfig, given: str) -> str:
     return check_name(config, process_name(config, given))
 
 
-def _follow(path: Path, position: int) -> None:
+def _follow(path: Path, position: int, key: LogKey) -> None:
     import time
 
     from boreal.observability import log_files
+    from boreal.security.encrypted_output import decrypt_lines
 
+    unfinished = b""
     while True:
         content, position = log_files.read(path, position)
-        click.echo(content, nl=False)
+        lines, newline, unfinished = (unfinished + content).rpartition(b"\n")
+        click.echo(decrypt_lines(lines + newline, key), nl=False)
         if not content:
             time.sleep(_FOLLOW_POLL_S)
 

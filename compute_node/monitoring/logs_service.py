@@ -7,6 +7,7 @@ import json
 import time
 from collections.abc import AsyncIterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -15,6 +16,7 @@ from grpc import aio
 from boreal.concurrency.waiting import until_beat_s
 from boreal.errors import BadUsage
 from boreal.rpc.generated import logs_pb2, logs_pb2_grpc
+from boreal.security.log_key import LogKey
 from compute_node.monitoring import os_metrics
 from compute_node.server_logs import LOG_TYPES, POLL_S, Piece, ServerLog, Tail, directory_id
 from compute_node.usage import UsageMeter
@@ -32,9 +34,12 @@ class LogsService(logs_pb2_grpc.LogsServicer):
     It never parses a log, so a busy one costs the agent little.
     """
 
-    def __init__(self, directory: Path, meter: UsageMeter, stopped: asyncio.Event) -> None:
+    def __init__(
+        self, directory: Path, meter: UsageMeter, stopped: asyncio.Event, key: LogKey | None = None
+    ) -> None:
         """Serve the logs in `directory`. The streams end when `stopped` is set."""
         self._directory = directory
+        self._log = partial(ServerLog, directory, key=key)
         self._meter = meter
         self._stopped = stopped
 
@@ -52,7 +57,7 @@ class LogsService(logs_pb2_grpc.LogsServicer):
         while not (present := await asyncio.to_thread(directory_id, self._directory)):
             if not await self._sleep(POLL_S):
                 return
-        followers = [_Follower(self._directory, present, each) for each in request.cursors]
+        followers = [_Follower(self._log(each.log_type), present, each) for each in request.cursors]
         while True:
             is_last, has_more = self._stopped.is_set(), False
             for follower in followers:
@@ -82,7 +87,7 @@ class LogsService(logs_pb2_grpc.LogsServicer):
                 is_rotated=file.is_rotated,
             )
             for log_type in LOG_TYPES
-            for file in ServerLog(self._directory, log_type).files()
+            for file in self._log(log_type).files()
         ]
 
     async def ReadLog(
@@ -92,7 +97,7 @@ class LogsService(logs_pb2_grpc.LogsServicer):
         return await asyncio.to_thread(self._read, request)
 
     def _read(self, request: logs_pb2.ReadLogRequest) -> logs_pb2.ServerLogPiece:
-        piece = ServerLog(self._directory, request.log_type).read(request.position, _PORTION_BYTES)
+        piece = self._log(request.log_type).read(request.position, _PORTION_BYTES)
         return _to_wire(piece, request.log_type, directory_id(self._directory))
 
     async def StreamOsMetrics(
@@ -118,9 +123,9 @@ class LogsService(logs_pb2_grpc.LogsServicer):
 class _Follower:
     """The read position in one log, during one call of FollowLogs."""
 
-    def __init__(self, directory: Path, present_id: str, cursor: logs_pb2.LogCursor) -> None:
+    def __init__(self, log: ServerLog, present_id: str, cursor: logs_pb2.LogCursor) -> None:
         known = cursor.directory_id == present_id
-        self.tail = Tail(ServerLog(directory, cursor.log_type), cursor.position if known else 0)
+        self.tail = Tail(log, cursor.position if known else 0)
         self._log_type = cursor.log_type
         self._directory_id = present_id
         self._first_gap = None if known else bool(cursor.directory_id)

@@ -24,7 +24,8 @@ def add_monitoring(server: aio.Server, agent: Agent) -> Callable[[], Awaitable[N
     insights = InsightsService(agent)
     insights_pb2_grpc.add_InsightsServicer_to_server(insights, server)
     stopped = asyncio.Event()
-    logs = LogsService(agent.engine.config.log_dir, agent.usage, stopped)
+    config = agent.engine.config
+    logs = LogsService(config.log_dir, agent.usage, stopped, config.log_key)
     logs_pb2_grpc.add_LogsServicer_to_server(logs, server)
 
     async def finish() -> None:

@@ -11,6 +11,9 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from boreal.local.processes import LocalProcesses
+from boreal.security import encrypted_log_file
+
 _CRASH = re.compile(r"[ :]PANIC: |was terminated by signal (6|7|11)\b")
 """The pattern of a crash in the log: a PANIC, or SIGABRT, SIGBUS or SIGSEGV, which no fault
 sends.
@@ -35,8 +38,10 @@ class CrashLog:
         log.
         """
         paths = list(directory.glob("logs/postgresql.log*"))
+        key = LocalProcesses(directory.parent).log_key
         found = list(self._saved.get(name, ()))
         for path in paths:
-            with suppress(FileNotFoundError), path.open(errors="replace") as lines:  # rotated
+            with suppress(FileNotFoundError):  # rotated
+                lines = encrypted_log_file.read_all(path, key).decode(errors="replace").split("\n")
                 found += [f"{name}: {line.strip()}" for line in lines if _CRASH.search(line)]
         return found if paths or found else None

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import shutil
 from functools import partial
+from io import BytesIO
 from pathlib import Path
 
+from boreal.local.processes import LocalProcesses
+from boreal.security.encrypted_output import decrypt_lines
 from lab.report import as_json, render
 from lab.results.history import to_lines
 from lab.results.redaction import Redactor
@@ -44,5 +47,6 @@ def save(result: Result, page: Path, logs: Path | None) -> dict[str, Path]:
 
 def _copy_log(state_dir: Path, source: str, target: str) -> None:
     """Copy a log without secrets: a server logs the text of each statement that fails."""
-    with Path(source).open("rb") as log:
-        Redactor(state_dir=state_dir).copy(log, Path(target))
+    path = Path(source).resolve()  # those of several regions are behind links
+    lines = decrypt_lines(path.read_bytes(), LocalProcesses(path.parent.parent).log_key)
+    Redactor(state_dir=state_dir).copy(BytesIO(lines), Path(target))

@@ -267,8 +267,9 @@ def test_processes_take_their_command_lines(
             assert options["zone"] == pod.zone
         if pod.component == "compute":
             assert options["no_handover"]
-        if pod.component in {"storage", "replicator"}:
+        if pod.component in {"storage", "replicator", "aws"}:
             assert options["master_key"] == mounted / "etc/boreal/master-key"
+        if pod.component in {"storage", "replicator"}:
             assert options["encrypt_on_request"]
 
 

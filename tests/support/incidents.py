@@ -22,6 +22,10 @@ from pathlib import Path
 
 import pytest
 
+from boreal.errors import BadUsage
+from boreal.local.processes import LocalProcesses
+from boreal.security.encrypted_output import decrypt_lines
+
 PATTERNS = {
     "traceback": r"Traceback \(most recent call last\)|Fatal Python error",
     "panic": r"PANIC:  |terminated by signal (4|6|7|8|11):|mysqld got signal|Assertion failure",
@@ -71,6 +75,13 @@ class _Log:
         self.path = path
         self.descriptor = os.open(path, os.O_RDONLY)
         self._offset = 0
+        self._key = LocalProcesses(path.parent.parent).log_key
+
+    def unlock(self):
+        """Read the log's key, if it has one, so that it can be decrypted after its deletion."""
+        with suppress(BadUsage):  # the test has taken the master key away
+            if self._key.exists():
+                self._key.unlock()
 
     def new_lines(self):
         size = os.fstat(self.descriptor).st_size
@@ -79,11 +90,12 @@ class _Log:
         content = os.pread(self.descriptor, size - self._offset, self._offset)
         content = content[: content.rfind(b"\n") + 1]
         self._offset += len(content)
-        return content.decode(errors="replace")
+        return decrypt_lines(content, self._key).decode(errors="replace")
 
     def tail(self):
         size = os.fstat(self.descriptor).st_size
-        return os.pread(self.descriptor, _KEPT_BYTES, max(0, size - _KEPT_BYTES))
+        content = os.pread(self.descriptor, _KEPT_BYTES, max(0, size - _KEPT_BYTES))
+        return decrypt_lines(content, self._key)
 
 
 class FleetLogs:
@@ -115,6 +127,7 @@ class FleetLogs:
                         for path in fleet.glob(pattern):
                             if (inode := path.stat().st_ino) not in self._logs:
                                 self._logs[inode] = _Log(path)
+                            self._logs[inode].unlock()
 
     def expect(self, *kinds, matching=""):
         """Declare incidents of the running test."""

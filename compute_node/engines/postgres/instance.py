@@ -377,7 +377,8 @@ class PostgresInstance(Instance):
         spawn(context.capacity.cache.run(), "buffer cache")
         spawn(self._hot_pages.run(), "hot pages")
         spawn(self._statistics.run(), "statistics")
-        spawn(keep_rotating(self._config.log_dir, POSTGRESQL, CSV), "log rotation")
+        rotation = keep_rotating(self._config.log_dir, POSTGRESQL, CSV, key=self._config.log_key)
+        spawn(rotation, "log rotation")
         spawn(self._bound_wal(reader), "local WAL")
         spawn(run_writeback(self._config.pgdata, lambda: last_write_ns(self._config)), "writeback")
         if self._config.cache_bytes:

@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+import psycopg
 import pytest
 
 from boreal.local.processes import LocalProcesses
@@ -25,8 +26,10 @@ from tests.e2e.disks import failures, lose_disk, whole
 from tests.e2e.local import NODES, LocalCluster, fleet_directory, local_cluster
 from tests.released.archive import unpack
 from tests.released.opening import RELEASED, answers, with_ports
+from tests.support.aws_account import Account
 from tests.support.leaks import files_with, readable_by_others
 from tests.support.live_directory import find
+from tests.support.log_files import downloaded
 from tests.support.ports import free_ports
 from tests.support.waiting import until
 
@@ -101,6 +104,30 @@ def test_no_other_account_reads_anything(encrypted: LocalCluster) -> None:
     assert readable_by_others(encrypted.directory) == []
 
 
+def test_a_failing_row_is_in_every_log_and_in_no_log_file(encrypted: LocalCluster) -> None:
+    """While the fleet runs, so also after a kill. The later tests search the stopped fleet."""
+    account = Account(encrypted.boreal("aws-env"))
+    rds, logs = account.client("rds"), account.client("logs")
+    rds.modify_db_cluster(
+        DBClusterIdentifier="main",
+        ApplyImmediately=True,
+        CloudwatchLogsExportConfiguration={"EnableLogTypes": ["postgresql"]},
+    )
+    with encrypted.connect() as connection, pytest.raises(psycopg.DataError):
+        connection.execute("select word::int from words where n = 7")
+
+    def exported() -> str:
+        with suppress(logs.exceptions.ResourceNotFoundException):
+            return str(logs.filter_log_events(logGroupName="/aws/rds/cluster/main/postgresql"))
+        return ""
+
+    until(lambda: f"{WORD}7" in exported(), "the export")
+    assert f"{WORD}7" in downloaded(rds, "main-db-1")
+    assert f"{WORD}7" in encrypted.boreal("logs", "db-1", "--lines=500")
+    for place in ("logs", "db-1/logs", "aws"):
+        assert files_with(encrypted.directory / place, WORD) == []
+
+
 @pytest.mark.expects("restart")
 def test_an_agent_deletes_its_cache_when_it_is_terminated(encrypted: LocalCluster) -> None:
     """As in a container, where no `boreal down` follows."""
@@ -122,11 +149,21 @@ def test_a_fleet_that_is_down_has_no_row_even_after_a_kill(encrypted: LocalClust
         processes.kill(name)
     encrypted.boreal("down")
     assert files_with(encrypted.directory, WORD) == []
+    assert "process started" in encrypted.boreal("logs", "db-1", "--lines=5000")
     for name in (*NODES, "control", "logs"):  # as earlier releases left them
         (encrypted.directory / name).chmod(0o755)
     encrypted.up()
     assert encrypted.query("select count(*) from words") == [(20000,)]
     assert readable_by_others(encrypted.directory) == []
+
+
+@pytest.mark.long  # in short: the two tests before
+@pytest.mark.expects("restart")
+def test_a_fleet_that_was_killed_has_no_row(encrypted: LocalCluster) -> None:
+    encrypted.query(f"select '{WORD}', count(*) from words")
+    encrypted.boreal("kill", "--all")
+    assert files_with(encrypted.directory, WORD) == []
+    encrypted.up()
 
 
 @pytest.mark.long

@@ -14,6 +14,8 @@ from click.testing import CliRunner
 
 from boreal.engines.mysql.items import FILE_FORKS, fork_of
 from boreal.engines.mysql.pages import PAGE_FORMAT
+from boreal.security import encrypted_log_file
+from boreal.security.log_key import LogKey
 from boreal.types import parse_lsn
 from lab.workloads.ledger_run import LedgerRun
 from storage_node.check.node import main as check
@@ -29,6 +31,7 @@ from tests.e2e.mysql.test_readers import (
     fill,
     incarnation,
 )
+from tests.support.leaks import files_with
 from tests.support.waiting import until
 
 READERS = 1
@@ -94,6 +97,22 @@ def collected(cluster, filled_lsn):
     """The cluster, once no node has the WAL that filled its tables."""
     collect_garbage(cluster, filled_lsn)
     return cluster
+
+
+@pytest.mark.long  # in short: test_log_spool.py
+def test_the_logs_of_an_encrypted_cluster_are_whole_and_in_no_file(cluster):
+    def logged(log_type):
+        files = (cluster.directory / "db-1" / "logs").glob(f"{log_type}.log*")
+        return b"".join(encrypted_log_file.read_all(path, key) for path in files)
+
+    key = LogKey.in_directory(cluster.directory)
+    cluster.boreal("settings", "general_log=1", "slow_query_log=1")
+    cluster.run("set long_query_time = 0", "select 'zebrafinch'")
+    cluster.boreal("settings", "--reset=general_log", "--reset=slow_query_log")
+    until(lambda: all(b"zebrafinch" in logged(x) for x in ("general", "slowquery")), "both logs")
+    assert "ready for connections" in cluster.boreal("logs", "db-1", "--lines=100000")
+    assert files_with(cluster.directory / "db-1" / "logs", "zebrafinch") == []
+    assert files_with(cluster.directory, "ready for connections") == []
 
 
 @pytest.mark.long

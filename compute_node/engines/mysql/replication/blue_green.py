@@ -64,10 +64,12 @@ _RUNNING_EVENTS: Final = """SELECT CONCAT(event_schema, '.', event_name)
     FROM information_schema.events WHERE status = 'ENABLED' AND @@event_scheduler = 'ON'"""
 _GRANT: Final = f"""GRANT REPLICATION SLAVE, SYSTEM_USER, SELECT, LOCK TABLES, FLUSH_TABLES, PROCESS
     ON *.* TO {NAME}"""
-_ERRORS: Final = """SELECT last_error_message FROM (
-    SELECT last_error_message FROM performance_schema.replication_connection_status UNION
-    SELECT last_error_message FROM performance_schema.replication_applier_status_by_worker
-    ) errors WHERE last_error_message <> ''"""
+_ERRORS: Final = """
+    SELECT last_error_message FROM performance_schema.replication_connection_status
+    WHERE last_error_message <> ''
+    UNION SELECT CONCAT('error ', last_error_number, '; green''s log says why')
+    FROM performance_schema.replication_applier_status_by_worker WHERE last_error_message <> ''"""
+"""The channel's errors. A worker's message can quote a row, and the catalog is not encrypted."""
 _PASSWORD_BYTES: Final = 24
 """The random bytes in green's password. Encoded, they are the 32 characters that MySQL allows."""
 

@@ -16,7 +16,8 @@ from boreal.system.socket_paths import ShortPaths
 from compute_node.config import ComputeConfig
 from compute_node.engines.mysql import plugin
 from compute_node.engines.mysql.server import accounts, performance_schema
-from compute_node.server_logs import GENERAL, SLOW_QUERY, ServerLog, prepare_directory
+from compute_node.log_spool import written_path
+from compute_node.server_logs import GENERAL, SLOW_QUERY, prepare_directory
 
 SOURCE_SILENCE_S = 10
 """How long a binlog source may send nothing before its replica reconnects."""
@@ -141,8 +142,8 @@ def settings_of(config: ComputeConfig, binaries: MysqlBinaries, *, writer: bool)
             for method in ("caching_sha2", "sha256")
             for half, name in zip(("private", "public"), _RSA_KEYS, strict=True)
         },
-        "general_log_file": str(ServerLog(config.log_dir, GENERAL).path),
-        "slow_query_log_file": str(ServerLog(config.log_dir, SLOW_QUERY).path),
+        "general_log_file": str(written_path(config, GENERAL)),
+        "slow_query_log_file": str(written_path(config, SLOW_QUERY)),
         "datadir": str(data_directory(config)),
         "tmpdir": str(config.run_dir),
         "pid_file": str(pid_file(config)),
@@ -222,7 +223,7 @@ def write_configuration(
         for name in (AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE):
             write_for(binaries, config.run_dir / name, (config.tls_dir / name).read_bytes())
     _ensure_rsa_keys(config, binaries)
-    prepare_directory(config.log_dir, binaries.account)
+    prepare_directory(config.log_dir, binaries.account, config.log_key)
     plugin.link_libraries(config, binaries)
     write_for(binaries, plugin.budget_file(config), bytes(plugin.BUDGET_BYTES))
     path = config.run_dir / "my.cnf"

@@ -13,6 +13,7 @@ from typing import Final
 import pymysql
 
 from boreal.observability import logs
+from boreal.security.log_key import LogKey
 from boreal.system.accounts import Account
 from compute_node.config import ComputeConfig
 from compute_node.engines.mysql.server.configuration import data_directory
@@ -35,7 +36,10 @@ class Rotation:
         account: Account,
         own_session: Callable[[], AbstractContextManager[Session]],
     ) -> None:
-        self._logs = {name: ServerLog(config.log_dir, kind) for kind, name in _FLUSHED_AS.items()}
+        self._logs = {
+            name: ServerLog(config.log_dir, kind, key=config.log_key)
+            for kind, name in _FLUSHED_AS.items()
+        }
         self._data_directory = data_directory(config)
         self._account = account
         self._own_session = own_session
@@ -70,9 +74,8 @@ class ErrorLogCopy:
     The copied position is kept in a file, so the next agent copies what a killed one has left.
     """
 
-    def __init__(self, directory: Path) -> None:
-        log = ServerLog(directory, ERROR)
-        self.source = log.path
+    def __init__(self, directory: Path, key: LogKey | None = None) -> None:
+        log = ServerLog(directory, ERROR, key=key)
         # Beside the directory, because the server's account can write within it.
         self._copied = directory.with_name(f"{directory.name}.copied")
         self._directory_id, position = directory_id(directory), 0

@@ -16,6 +16,7 @@ from boreal.engines.mysql import system_time_zone
 from boreal.engines.mysql.binaries import MysqlBinaries
 from boreal.errors import ProcessFailed
 from boreal.system.socket_paths import ShortPaths
+from compute_node import log_spool
 from compute_node.config import ComputeConfig, Settings
 from compute_node.engines.mysql.server.configuration import (
     data_directory,
@@ -25,8 +26,8 @@ from compute_node.engines.mysql.server.configuration import (
 )
 from compute_node.engines.mysql.server.query_logs import ErrorLogCopy, Rotation
 from compute_node.engines.mysql.server.session import Session
-from compute_node.server_logs import POLL_S
-from compute_node.server_process import ServerProcess, done_or_frozen
+from compute_node.server_logs import ERROR, GENERAL, POLL_S, SLOW_QUERY
+from compute_node.server_process import done_or_frozen
 
 PROGRAM = "mysqld"
 _READY_POLL_S = 0.005
@@ -57,9 +58,11 @@ class Mysqld:
         zone = settings.pop(system_time_zone.SETTING, system_time_zone.DEFAULT)
         configured = replace(config, settings=tuple(settings.items()))
         options = write_configuration(configured, binaries, short, writer=writer)
-        self._error_log = ErrorLogCopy(config.log_dir)
-        log = f"--log-error={self._error_log.source}"
-        self._process = ServerProcess(
+        self._error_log = ErrorLogCopy(config.log_dir, config.log_key)
+        log = f"--log-error={log_spool.written_path(config, ERROR)}"
+        self._process = log_spool.start_server(
+            config,
+            (ERROR, SLOW_QUERY, GENERAL),
             [str(binaries.tool(PROGRAM)), f"--defaults-file={options}", log],
             env=binaries.environment({"TZ": zone, **environment}),
             cwd=data_directory(config),

@@ -40,6 +40,21 @@ open_known(const char *path, struct file *file, int flags, mode_t mode)
 	return fd;
 }
 
+/*
+ * MySQL opens its general and slow logs by their real paths, which a file in memory lacks. So the
+ * agent puts an empty file at such a path, and the link to the spool beside it (log_spool.py).
+ */
+static int
+open_local(const char *path, int flags, mode_t mode)
+{
+	char spool[PATH_MAX];
+
+	if (flags & O_APPEND && snprintf(spool, sizeof(spool), "%s.spool", path) < PATH_MAX &&
+		access(spool, F_OK) == 0)
+		return NEXT(open)(spool, flags & ~O_NOFOLLOW, mode);
+	return NEXT(open)(path, flags, mode);
+}
+
 static int
 open_file(const char *path, int flags, mode_t mode)
 {
@@ -52,7 +67,7 @@ open_file(const char *path, int flags, mode_t mode)
 	if (kind == FILE_LOCAL && shim_enabled() && flags & O_CREAT && has_tablespace_suffix(path))
 		return refuse("a tablespace outside the data directory", path);
 	if (kind == FILE_LOCAL)
-		return NEXT(open)(path, flags, mode);
+		return open_local(path, flags, mode);
 	flags &= ~(O_DIRECT | O_SYNC);
 	file_table_lock();
 	file = kind == FILE_REDO ? &redo_file : file_find(name);

@@ -250,7 +250,7 @@ def prepare_directories(config: ComputeConfig, binaries: PostgresBinaries) -> No
         path.mkdir(exist_ok=True)
         path.chmod(0o700)
         binaries.account.own(path)
-    server_logs.prepare_directory(config.log_dir, binaries.account)
+    server_logs.prepare_directory(config.log_dir, binaries.account, config.log_key)
     if config.tls_dir is not None:
         for name in (AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE):
             _write(config.run_dir / name, (config.tls_dir / name).read_text(), binaries)

@@ -22,6 +22,7 @@ from boreal.observability import logs
 from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
 from boreal.system.socket_paths import ShortPaths
 from boreal.types import Lsn, parse_lsn, record_end_before
+from compute_node import log_spool
 from compute_node.config import ComputeConfig, Settings
 from compute_node.engines.postgres import extension, shim
 from compute_node.engines.postgres.names import DATABASE
@@ -33,6 +34,7 @@ from compute_node.engines.postgres.server.configuration import (
     write_settings,
 )
 from compute_node.engines.postgres.server.orphans import kill_orphans
+from compute_node.server_logs import CSV, POSTGRESQL
 from compute_node.server_process import ServerProcess, done_or_frozen
 
 _APPLICATION = "boreal_agent"
@@ -112,9 +114,11 @@ class Postgres:
             )
             ours[extension.SOCKET_VARIABLE] = str(short.of(config.login_socket))
             ours[aws_extensions.SOCKET_VARIABLE] = str(short.of(config.aws_socket))
-            ours[extension.LOG_VARIABLE] = str(self._config.log_dir)
+            ours[extension.LOG_VARIABLE] = str(log_spool.written_directory(config))
             sockets = [f"--{name}={to}" for name, to in socket_settings(config, short).items()]
-            self._process = ServerProcess(
+            self._process = log_spool.start_server(
+                config,
+                (POSTGRESQL, CSV),
                 [str(self._binaries.tool("postgres")), "-D", str(config.pgdata), *sockets],
                 env=self._binaries.environment(ours),
                 cwd=config.pgdata,
