@@ -16,6 +16,9 @@ import psycopg
 import pytest
 
 from boreal.local.cluster import directory_of
+from boreal.security import encrypted_log_file
+from boreal.security.encrypted_output import decrypt_lines
+from boreal.security.log_key import LogKey
 from data_import.postgres.physical.sequences import Ahead, set_back
 from data_import.postgres.server import Server
 from tests.e2e.imports.postgres_source import (
@@ -250,11 +253,15 @@ def test_an_import_outlasts_restarts_and_a_crash_of_its_first_writer(fleet, sour
     server.start()
     server.run("create sequence s", "select nextval('s')")
 
+    def text_of(log):  # another test may have given the fleet a log key
+        key = LogKey.in_directory(fleet.directory)
+        return decrypt_lines(encrypted_log_file.read_all(log, key), key).decode(errors="replace")
+
     command = [BOREAL, "import", name, "--finish", f"--data-dir={fleet.directory}"]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as finishing:
         logs = find(cluster.directory, "db-1*.log")
-        log = next(path for path in logs if "PostgreSQL is consistent" in path.read_text())
-        until(lambda: "the superuser is replaced" in log.read_text(), "the conversion")
+        log = next(path for path in logs if "PostgreSQL is consistent" in text_of(path))
+        until(lambda: "the superuser is replaced" in text_of(log), "the conversion")
         cluster.kill_pid(cluster.postmaster(), "postgres")
         finishing.kill()
     # Both sides draw values, until the new cluster is where the source's WAL is.
@@ -269,8 +276,8 @@ def test_an_import_outlasts_restarts_and_a_crash_of_its_first_writer(fleet, sour
         assert new.execute("select nextval('s')").fetchone() > drawn
         assert new.execute("show is_superuser").fetchone() == ("off",)
     assert source.leftovers("postgres") == []
-    logs = (path.read_bytes() for path in find(fleet.directory, "*.log"))
-    assert not any(b"rd-of-the-source" in log for log in logs)
+    logs = (text_of(path) for path in find(fleet.directory, "*.log"))
+    assert not any("rd-of-the-source" in log for log in logs)
 
 
 def test_a_sequence_that_a_client_draws_from_is_not_set_back(source):

@@ -254,7 +254,7 @@ def test_bad_input_ends_only_its_client(cluster, proxy):
                 while sock.recv(65536):
                     continue
             assert one(bystander, "select %s", [turn]) == turn
-    assert '"exception"' not in (cluster.directory / "logs" / "aws.log").read_text()
+    assert '"exception"' not in cluster.boreal("logs", "aws", "--lines=100000")
 
 
 def test_idle_clients_outlast_a_failover(cluster, proxy):

@@ -99,7 +99,7 @@ def collected(cluster, filled_lsn):
     return cluster
 
 
-@pytest.mark.long  # in short: test_log_spool.py
+@pytest.mark.long  # in short: test_log_spool.py, test_mysql_shim_files.py
 def test_the_logs_of_an_encrypted_cluster_are_whole_and_in_no_file(cluster):
     def logged(log_type):
         files = (cluster.directory / "db-1" / "logs").glob(f"{log_type}.log*")

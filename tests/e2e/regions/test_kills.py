@@ -20,6 +20,7 @@ from boreal.local.cluster import directory_of
 from boreal.local.processes import LocalProcesses
 from boreal.names import CONTROL
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Origin
+from boreal.security.encrypted_output import decrypt_lines
 from lab.workloads.ledger_run import LedgerRun
 from tests.support.incidents import expect
 from tests.support.regions import (
@@ -76,13 +77,15 @@ def sides(fleets):
 
 def logs(member, **fields):
     """A condition: from now on, the control plane has logged a line with these fields."""
-    path = LocalProcesses(member.config.fleet.directory).log_path(CONTROL)
+    processes = LocalProcesses(member.config.fleet.directory)
+    path = processes.log_path(CONTROL)
     offset = path.stat().st_size
 
     def has_line():
         with path.open("rb") as log:
             log.seek(offset)
-            lines = [each for each in log if each.startswith(b"{") and each.endswith(b"\n")]
+            written = decrypt_lines(log.read(), processes.log_key).splitlines(keepends=True)
+        lines = [each for each in written if each.startswith(b"{") and each.endswith(b"\n")]
         return any(fields.items() <= json.loads(line).items() for line in lines)
 
     return has_line

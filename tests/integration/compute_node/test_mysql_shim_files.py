@@ -106,6 +106,18 @@ def test_which_files_belong_to_the_volume(name, in_volume, tablespace):
     assert (shim.is_volume_file(name), shim.is_tablespace(name)) == (in_volume, tablespace)
 
 
+def test_a_log_is_appended_to_its_spool_if_it_has_one(volume, tmp_path):
+    script = f"""
+        os.symlink(f"/proc/self/fd/{{os.dup(1)}}", "{tmp_path}/general.log.spool")
+        for name in ("general.log", "other.log"):
+            flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
+            os.write(os.open("{tmp_path}/" + name, flags), name.encode())
+    """
+    with agent_of(volume) as agent:
+        assert run(agent, script) == "general.log"
+    assert (tmp_path / "other.log").read_text() == "other.log"
+
+
 def test_an_older_volumes_copies_of_the_log_tables_are_not_used(volume):
     state = volume.state()
     copies = {
