@@ -196,6 +196,7 @@ def _local(data_dir: Path) -> tuple[RemoteCluster, Deployment]:
         fleet_dir=cluster.named_directory(fleet.directory),
         exposed=fleet.exposure.is_external,
         parameters=_parameters(PostgresParameters(fleet.engine_dir, fleet.postgres)),
+        encrypts_every_volume=fleet.encrypted,
         has_archive=lambda: bool(cluster.load(data_dir).fleet.replicator_port),
         ensure_master_key=partial(ensure_key_for_records, data_dir),
         warehouse_address=partial(local_warehouse.address, data_dir),

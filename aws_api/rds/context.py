@@ -84,6 +84,8 @@ class Deployment:
     """The CA that must have signed the database servers' certificates; None not to verify them."""
     public_url: str = ""
     """The service's URL in SNS messages; by default the one that each Subscribe call used."""
+    encrypts_every_volume: bool = False
+    """Whether the storage nodes also encrypt the volumes of clusters that do not ask for it."""
     has_archive: Callable[[], bool] = lambda: True
     """A function that says whether the fleet has an archive. A local fleet has none until it first
     needs its replicator.

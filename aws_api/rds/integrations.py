@@ -115,6 +115,7 @@ def _new_spec(
             f"{MAX_INTEGRATIONS}.",
         )
     is_encrypted = cluster.state.encrypted or cluster.spec.encrypted
+    is_encrypted |= context.deployment.encrypts_every_volume
     if is_encrypted and spec.tags.get(ALLOW_UNENCRYPTED_TAG) != "true":
         raise AwsError(
             "InvalidParameterCombination",

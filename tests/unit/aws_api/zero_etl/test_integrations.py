@@ -7,6 +7,7 @@ of the same reports.
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 
@@ -54,8 +55,10 @@ def test_a_refused_call_starts_no_warehouse(rds, warehouse, valid, wrong, code, 
     assert rds("DescribeIntegrations")["Integrations"] == []
 
 
-def test_an_encrypted_source_needs_consent(rds, valid):
-    rds.catalog.entries["main"].state.encrypted = True
+@pytest.mark.parametrize("by_fleet", [False, True])
+def test_an_encrypted_source_needs_consent(rds, valid, by_fleet):
+    rds.catalog.entries["main"].state.encrypted = not by_fleet
+    rds.context.deployment = replace(rds.context.deployment, encrypts_every_volume=by_fleet)
     assert "allow-unencrypted" in rds.refusal("CreateIntegration", **valid).message
     assert rds("CreateIntegration", **valid, Tags=ALLOWED)["Tags"] == ALLOWED
 
