@@ -15,7 +15,6 @@ from boreal.local.data_dir import IMPORT_SOURCE
 from boreal.model.import_record import ATTRIBUTE, Record, Stage, record_of
 from boreal.model.loopback import Hosts
 from boreal.names import FIRST
-from boreal.operations.pausing import can_pause
 from boreal.operations.reporter import Reporter
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec
 from boreal.system.files import remove_with_drafts, write_atomic
@@ -112,13 +111,10 @@ class Destination:
 
     def complete(self, record: Record) -> None:
         """End the import: delete its record and the stored source URL, and apply its auto-pause."""
-        # Earlier releases recorded the default time also where nothing pauses.
-        pauses = isinstance(self.place, ClusterConfig) or can_pause(self.runtime())
 
         def change(now: Record, spec: ClusterSpec) -> None:
             del spec.attributes[ATTRIBUTE]
-            if pauses:
-                spec.pause_after_s = now.pause_after_s
+            spec.pause_after_s = now.pause_after_s
 
         self._change(record, change)
         self.forget_source()
