@@ -339,8 +339,8 @@ def test_binlogs_are_kept_for_their_retention_and_purged_after(cluster):
         cluster.run("call mysql.rds_set_configuration('binlog retention hours', 0)")
     retained = binlogs(cluster)[-1]
     fill(cluster, "logged", 20)
-    log = cluster.directory / "logs" / f"{cluster.writer_name()}.log"
-    until(lambda: "binlogs are kept for their retention period" in log.read_text(), "a purge")
+    log = ("logs", cluster.writer_name(), "--lines=100000")
+    until(lambda: "binlogs are kept for their retention period" in cluster.boreal(*log), "a purge")
     assert retained in binlogs(cluster)[:-1]
     cluster.run("call mysql.rds_set_configuration('binlog retention hours', null)")
     until(lambda: len(binlogs(cluster)) == 1, "binlogs to be purged")
@@ -362,7 +362,7 @@ def test_a_reader_whose_binlog_is_gone_starts_over(cluster):
         until(lambda: needed not in binlogs(cluster), "the writer to give up on the reader")
     await_new_life(cluster, reader, began)
     assert_equal_to_the_writer(cluster)
-    assert "replication stopped" in (cluster.directory / "logs" / f"{reader}.log").read_text()
+    assert "replication stopped" in cluster.boreal("logs", reader, "--lines=100000")
 
 
 @pytest.mark.long
