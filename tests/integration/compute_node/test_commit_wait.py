@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, closing
+from contextlib import ExitStack, asynccontextmanager, closing
+from itertools import product
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -24,6 +25,7 @@ from tests.support.stock_postgres import StockPostgres, stock_postgres
 from tests.support.waiting import TIMEOUT_S, until_async
 
 _INSERT = "insert into t values (1)"
+_LOGIN = {"dbname": "postgres", "autocommit": True}
 _PREPARE = f"begin; {_INSERT}; prepare transaction 'p'"
 _CANCEL_AT_COMMIT = """
     create temp table late (i int);
@@ -55,7 +57,13 @@ def running() -> Iterator[StockPostgres]:
             "max_prepared_transactions": "1",
             "log_min_duration_statement": "0",  # logging checks for interrupts after a commit
         }
-        with stock_postgres(settings) as server:
+        # With that variable, the C library overwrites the memory that is freed.
+        with stock_postgres(settings, environment={"MALLOC_PERTURB_": "85"}) as server:
+            (server.data / "pg_ident.conf").write_text("anyone /. agent\n")
+            rules = server.data / "pg_hba.conf"
+            rules.write_text(f"local all agent peer map=anyone\n{rules.read_text()}")
+            server.run("set synchronous_commit = off", "create role agent login superuser")
+            server.run("select pg_reload_conf()")
             server.run("set synchronous_commit = off", "create table t (i int)")
             server.run("checkpoint")  # commits wait once the checkpointer has read the settings
             yield server
@@ -142,6 +150,48 @@ async def test_an_interrupted_commit_waits_for_the_quorum(server, kind, function
         else:
             with pytest.raises(psycopg.OperationalError):
                 session.execute("select")
+
+
+def fill_memory(session: psycopg.Connection, first: int, rest: int) -> None:
+    """Overwrite what the login has freed with 14, which is PostgreSQL's number for "peer"."""
+    for number, size in enumerate([first, *[rest] * 6]):
+        session.execute(f"prepare p{number} as select '{{{','.join(['14'] * size)}}}'::int[]")
+
+
+async def test_no_data_of_a_session_makes_it_the_agents(server):
+    waiting = "select count(*) from pg_stat_activity where wait_event = 'SyncRep' and pid = any(%s)"
+    with ExitStack() as stack:
+        sessions = []
+        for sizes in product((1, 6000, 12000, 24000), (150, 300, 700)):
+            sessions.append(stack.enter_context(closing(server.connect())))
+            fill_memory(sessions[-1], *sizes)
+        pids = [each.info.backend_pid for each in sessions]
+        watcher = stack.enter_context(server.connect())
+        for session in sessions:
+            session.pgconn.send_query(_INSERT.encode())
+        await until_async(lambda: watcher.execute(waiting, (pids,)).fetchone() == (len(pids),))
+        watcher.execute("select pg_cancel_backend(pid) from unnest(%s::int[]) pid", (pids,))
+        async with quorum(server):
+            await until_async(lambda: value(server, "select count(*) from t") == len(pids))
+        notices = []
+        for session in sessions:
+            session.add_notice_handler(lambda notice: notices.append(notice.message_primary))
+            assert session.pgconn.get_result().command_status == b"INSERT 0 1"
+        assert notices == []
+
+
+async def test_the_agent_can_give_up_a_commit_whatever_its_session_has_done(server):
+    with closing(psycopg.connect(host=str(server.socket_directory), user="agent", **_LOGIN)) as own:
+        fill_memory(own, 32000, 700)
+        waits = f"select wait_event from pg_stat_activity where pid = {own.info.backend_pid}"
+        commit = execute(own, _INSERT)
+        try:
+            await until_async(lambda: value(server, waits) == "SyncRep")
+            own.cancel_safe()
+            assert (await commit).rowcount == 1
+        finally:
+            async with quorum(server):  # it would end a commit that still waits
+                await execute(own, "select")
 
 
 async def test_a_commit_that_the_data_api_cancels_at_its_timeout_waits_too(server):
