@@ -16,6 +16,7 @@ from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.engines.postgres.build_choices import default_source
 from boreal.engines.postgres.defaults import PREWARM, defaults_of
 from boreal.engines.postgres.installation import BUNDLED
+from boreal.engines.postgres.relations import REPLICATE_UNLOGGED
 from boreal.engines.postgres.trial_start import Setting
 from boreal.engines.versions import release_of
 from boreal.errors import BadUsage
@@ -39,6 +40,7 @@ _OF_THE_EXTENSION: Final = {
     for name, context, default, description in (
         (settings.FORCE_SSL, "sighup", "0", "Refuses connections without TLS."),
         (settings.LOGICAL_REPLICATION, "postmaster", "0", "Enables logical decoding."),
+        (REPLICATE_UNLOGGED, "postmaster", "0", "Includes unlogged tables in logical decoding."),
         (like_aurora.SETTING, "sighup", "1", "With 0, what Aurora refuses is only logged."),
         (settings.RESTRICT_PASSWORDS, "postmaster", "0", "Only rds_password may set passwords."),
         (settings.IAM_FOR_REPLICATION, "sighup", "0", "Lets replication log in with a token."),

@@ -50,7 +50,7 @@ POSTGRES_DYNAMIC: Final = {
 }
 POSTGRES_STATIC: Final = {
     _FLAG: """pglogical.batch_inserts pglogical.synchronous_commit pglogical.use_spi
-        rds.local_volume_spill_enabled rds.logically_replicate_unlogged_tables""",
+        rds.local_volume_spill_enabled""",
     _COUNT: "babelfishpg_tds.port multixact_members_cache_size multixact_offsets_cache_size"
     + _each("apg_write_forward.{}_timeout", "connect idle_in_transaction_session idle_session"),
     ",1-100": "apg_write_forward.max_forwarding_connections_percent",

@@ -13,7 +13,7 @@ from psycopg.pq import TransactionStatus
 from boreal.comparison.server import BUCKETS, Checksums, Column, Definition, Definitions, Table
 from boreal.engines import POSTGRES
 from boreal.engines.majors import NO_TRANSACTION_TIMEOUT
-from boreal.engines.postgres.relations import NOT_RDSADMIN
+from boreal.engines.postgres.relations import IS_DECODED, NOT_RDSADMIN
 from boreal.engines.postgres.table_checksum import PLATFORM, SETTINGS, row_hash
 from boreal.engines.postgres.wal_positions import REPLAY_LSN
 from boreal.engines.quoting import identifier, literal
@@ -55,7 +55,7 @@ _DATABASES: Final = f"""select datname from pg_database
   where datallowconn and datconnlimit <> -2 and {NOT_RDSADMIN}"""
 _TABLES: Final = """select oid::regclass::text, 8192::bigint * (relpages + coalesce((
     select relpages from pg_class where oid = c.reltoastrelid), 0)) from pg_class c
-  where relkind in ('r', 'm') and relpersistence = 'p' and relispopulated and oid >= 16384
+  where relkind in ('r', 'm') and {} and relispopulated and oid >= 16384
   union all select 'pg_largeobject', pg_relation_size('pg_largeobject')
   where pg_relation_size('pg_largeobject') > 0 and has_table_privilege('pg_largeobject', 'select')
 """
@@ -124,13 +124,15 @@ class PostgresServer:
         `skips_functions` says that `connect` logs in as the role of a blue/green comparison, for
         which Boreal's extension keeps the planner from calling users' functions.
 
-        Without `unlogged`, `describe` takes an unlogged table to be missing.
+        Without `unlogged`, an unlogged table is taken to be missing. With it, `tables` still lists
+        one only if the server replicates it.
         """
         self._connect = connect
         self._database = database
         self._row_versions = row_versions
         self._skips_functions = skips_functions
         self._persistences = "'p', 'u'" if unlogged else "'p'"
+        self._list_tables = _TABLES.format(IS_DECODED if unlogged else "relpersistence = 'p'")
         self._connection: psycopg.AsyncConnection[Any] | None = None
         self._opened = AsyncExitStack()
 
@@ -144,7 +146,7 @@ class PostgresServer:
         listed = f"{_DATABASES} and not datistemplate" if self._row_versions else _DATABASES
         for (database,) in await self.rows(listed):
             try:
-                sizes = await self.rows(_TABLES, database)
+                sizes = await self.rows(self._list_tables, database)
             except Refused:
                 sizes = [("*", 0)]
             found |= {Table(database, name): size_bytes for name, size_bytes in sizes}

@@ -111,13 +111,32 @@ def _fixed_search_path(condition: str) -> str:
   END LOOP;""")
 
 
-def writable(schema: str) -> str:
-    """SQL that lets an extension's creator use its schema and tables, and grant that to others."""
+def granted(privileges: str, *, with_option: bool = False) -> str:
+    """SQL that grants `privileges`, such as `USAGE ON SCHEMA s`, to an extension's creator and to
+    rds_superuser. A server without Boreal's roles runs the same scripts.
+    """
+    option = " WITH GRANT OPTION" if with_option else ""
     return f"""
-GRANT USAGE ON SCHEMA {schema} TO @extowner@ WITH GRANT OPTION;
-GRANT {_WRITE} ON ALL TABLES IN SCHEMA {schema} TO @extowner@ WITH GRANT OPTION;
-GRANT ALL ON ALL SEQUENCES IN SCHEMA {schema} TO @extowner@ WITH GRANT OPTION;
-"""
+GRANT {privileges} TO @extowner@{option};
+DO $boreal$ BEGIN
+  IF pg_catalog.to_regrole('rds_superuser') IS NOT NULL THEN
+    GRANT {privileges} TO rds_superuser{option};
+  END IF;
+END $boreal$;"""
+
+
+def writable(schema: str) -> str:
+    """SQL that lets an extension's creator and rds_superuser use its schema and tables, and grant
+    that to others.
+    """
+    return "".join(
+        granted(privileges, with_option=True)
+        for privileges in (
+            f"USAGE ON SCHEMA {schema}",
+            f"{_WRITE} ON ALL TABLES IN SCHEMA {schema}",
+            f"ALL ON ALL SEQUENCES IN SCHEMA {schema}",
+        )
+    )
 
 
 IS_DELEGATED: Final = (
@@ -175,10 +194,7 @@ def corrected_postgis(script: str) -> str:
 PG_CRON: Final = (
     writable("cron")
     + _fixed_search_path("probin = '$libdir/pg_cron'")
-    + f"""
-GRANT USAGE ON SCHEMA cron TO rds_superuser WITH GRANT OPTION;
-GRANT {_WRITE} ON ALL TABLES IN SCHEMA cron TO rds_superuser WITH GRANT OPTION;
-GRANT ALL ON ALL SEQUENCES IN SCHEMA cron TO rds_superuser WITH GRANT OPTION;
+    + """
 GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA cron TO rds_superuser WITH GRANT OPTION;
 ALTER TABLE cron.job DROP CONSTRAINT IF EXISTS not_as_boreal,
   ADD CONSTRAINT not_as_boreal CHECK (NOT pg_catalog.starts_with(username, 'boreal_'));
@@ -249,16 +265,14 @@ END $$;
 """
 
 # pg_repack has no update scripts, so this need not be idempotent.
-# The trigger is SECURITY DEFINER, and inserts into a table that the client has made.
+# The server chooses the trigger's role (`repack.c`).
 PG_REPACK: Final = (
     _fixed_search_path("probin = '$libdir/pg_repack' AND proname LIKE '%swap'")
     + _REPACK_COPY
     + _REPACK_APPLY
-    + """
-GRANT USAGE, CREATE ON SCHEMA repack TO @extowner@;
-GRANT SELECT ON ALL TABLES IN SCHEMA repack TO @extowner@;
-ALTER FUNCTION repack.repack_trigger() OWNER TO @extowner@;
-"""
+    + "ALTER FUNCTION repack.repack_trigger() SECURITY INVOKER;"
+    + granted("USAGE, CREATE ON SCHEMA repack")
+    + granted("SELECT ON ALL TABLES IN SCHEMA repack")
 )
 
 

@@ -25,6 +25,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
 from boreal.engines.postgres import extension_scripts
+from boreal.engines.postgres.extension_scripts import granted
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,8 +35,8 @@ class Policy:
     trusted: bool
     why: str
     inherits: bool = False
-    """Whether the extension's creator is granted the functions that its script revokes from
-    PUBLIC.
+    """Whether the extension's creator and rds_superuser are granted the functions that its script
+    revokes from PUBLIC.
     """
     executes: bool = False
     """Whether the extension's scripts execute functions, so that users' functions must be hidden
@@ -44,8 +45,8 @@ class Policy:
     for_managers: bool = False
     """Whether only members of rds_superuser may create the extension."""
     grants: str = ""
-    """SQL that is appended to the extension's scripts, and grants its creator the privileges that
-    they would have on Aurora.
+    """SQL that is appended to the extension's scripts, and grants its creator and rds_superuser
+    the privileges that they would have on Aurora.
     """
 
 
@@ -147,8 +148,8 @@ def control_file(name: str, text: str, known: Mapping[str, Policy] = POLICIES) -
 
 
 def script(name: str, text: str, known: Mapping[str, Policy] = POLICIES) -> str:
-    """Rewrite a script of the extension `name`, to give its creator the rights that they would have
-    as a superuser.
+    """Rewrite a script of the extension `name`, to give its creator and rds_superuser the rights
+    that they would have on Aurora.
 
     The objects of a trusted extension belong to the bootstrap superuser. `@extowner@` is the role
     that creates or updates it (execute_extension_script).
@@ -157,17 +158,15 @@ def script(name: str, text: str, known: Mapping[str, Policy] = POLICIES) -> str:
     if policy is None or not policy.trusted:
         return text
     if policy.inherits:
-        text = _REVOKE.sub(r"\g<0>\nGRANT EXECUTE ON FUNCTION \1 TO @extowner@;", text)
+        text = _REVOKE.sub(r"\g<0>" + granted(r"EXECUTE ON FUNCTION \1"), text)
     if policy.executes:
-        text = _SPATIAL_REF_SYS.sub(
-            r"\g<0>\nGRANT INSERT, UPDATE, DELETE ON \1 TO @extowner@;", text
-        )
+        text = _SPATIAL_REF_SYS.sub(r"\g<0>" + granted(r"INSERT, UPDATE, DELETE ON \1"), text)
     if policy.grants:
         text += f"\n;{policy.grants}"  # its last statement may lack the semicolon
     if policy.executes:
         text = extension_scripts.isolated(text)
     if policy.for_managers:
         text = extension_scripts.MANAGERS_ONLY + text
-    usage = r"\g<0>\nGRANT USAGE ON FOREIGN DATA WRAPPER \1 TO @extowner@ WITH GRANT OPTION;"
-    text = _WRAPPER.sub(usage, text)
+    usage = granted(r"USAGE ON FOREIGN DATA WRAPPER \1", with_option=True)
+    text = _WRAPPER.sub(r"\g<0>" + usage, text)
     return extension_scripts.corrected_postgis(text) if name.startswith("postgis") else text

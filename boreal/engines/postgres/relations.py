@@ -35,6 +35,10 @@ where {USER_SCHEMA} and (config.oid is not null or not exists (
 """A query for the users' relations, and those of extensions that hold users' rows
 (pg_extension_config_dump).
 """
+REPLICATE_UNLOGGED: Final = "rds.logically_replicate_unlogged_tables"
+IS_DECODED: Final = f"""(relpersistence = 'p' or relpersistence = 'u'
+  and current_setting('{REPLICATE_UNLOGGED}', true) is not distinct from 'on')"""
+"""An SQL condition on pg_class: logical decoding on this server includes the relation."""
 HAS_KEY: Final = """exists (
   select from pg_index where indrelid = r.oid and indisvalid and indimmediate
   and case relreplident when 'i' then indisreplident when 'n' then false else indisprimary end

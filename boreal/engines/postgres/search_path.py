@@ -11,7 +11,7 @@ from typing import Final
 
 from boreal.engines.postgres.compared_server import UNDEFINED_NAME, PostgresServer
 from boreal.engines.postgres.database_settings import STORED_SEARCH_PATH
-from boreal.engines.postgres.relations import USER_SCHEMA
+from boreal.engines.postgres.relations import IS_DECODED, USER_SCHEMA
 from boreal.errors import EngineError, Refused
 
 # ruff: noqa: S608 - the queries are composed of constants and of what the server has quoted
@@ -48,7 +48,7 @@ async def complaints(server: PostgresServer, database: str) -> list[str]:
     """A message for each table at which logical replication into a clone of this server would fail,
     because its expressions need another search path than the database's. Needs a superuser.
     """
-    found = await failures(server, database, STORED_SEARCH_PATH, "relpersistence = 'p'")
+    found = await failures(server, database, STORED_SEARCH_PATH, IS_DECODED)
     return [f"in database {database}, replication would stop at {each}" for each in found]
 
 

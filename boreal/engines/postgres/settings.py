@@ -14,6 +14,7 @@ from types import MappingProxyType
 from boreal.engines import formulas
 from boreal.engines.postgres import tls_settings
 from boreal.engines.postgres.binaries import PostgresBinaries
+from boreal.engines.postgres.relations import REPLICATE_UNLOGGED
 from boreal.engines.postgres.trial_start import Setting, trial_start
 from boreal.errors import BadUsage
 from boreal.model import like_aurora
@@ -74,6 +75,7 @@ _ON, _OFF = ("1", "on", "true", "yes"), ("0", "off", "false", "no")
 _FLAGS = (
     FORCE_SSL,
     LOGICAL_REPLICATION,
+    REPLICATE_UNLOGGED,
     RESTRICT_PASSWORDS,
     IAM_FOR_REPLICATION,
     like_aurora.SETTING,

@@ -359,6 +359,40 @@ async def test_an_unlogged_sequence_continues_after_greens_restart(switchover, b
     assert run(green, "select nextval('staging_id_seq')") == [(4,)]
 
 
+async def test_a_parameter_takes_unlogged_rows_along():
+    parameter = "rds.logically_replicate_unlogged_tables"
+    with (
+        prepared_postgres(_SETTINGS | {parameter: "1"}) as blue,
+        prepared_postgres(_SETTINGS) as green,
+    ):
+        run(blue, "create unlogged table staging (id int primary key)")
+        run(blue, "insert into staging values (1), (2)")
+        async with admin_sessions(blue) as sessions:
+            await ask(PostgresDeployment(orders(), sessions, blue.data), "PUBLISH")
+        start_lsn = parse_lsn(run(blue, "select pg_current_wal_insert_lsn()::text")[0][0])
+        clone(blue, green)
+        endpoint = f"{blue.socket_directory}:5432"
+        async with admin_sessions(blue) as at_blue, admin_sessions(green) as at_green:
+            agent = PostgresDeployment(orders(), at_green, green.data)
+            await ask(agent, "SUBSCRIBE", endpoint=endpoint, start_lsn=start_lsn)
+            switchover = Switchovers(
+                PostgresDeployment(orders(), at_blue, blue.data), agent, endpoint
+            )
+            run(blue, "update staging set id = 3 where id = 2")
+            await switchover.compare()
+            await switchover.take_over()
+            await switchover.give_up()
+            assert run(green, "table staging order by id") == [(1,), (3,)]
+            run(green, "delete from staging")
+            with pytest.raises(Failed, match=r"differ .*public.staging"):
+                await switchover.compare()
+        blue.stop()
+        blue.start({parameter: "0"})
+        async with admin_sessions(blue) as sessions:
+            watched = await ask(PostgresDeployment(orders(), sessions, blue.data), "WATCH")
+        assert f"set {parameter} back" in watched.problem
+
+
 async def test_a_function_that_needs_a_sessions_search_path_is_refused(switchover, blue):
     run(blue, "create database other")
     with blue.connect("other", MASTER_USER) as session:

@@ -51,6 +51,12 @@ DECODED = "select data from pg_logical_slot_get_changes(current_database(), null
 DECODED += "'include-xids', '0', 'skip-empty-xacts', '1')"
 SLOT = "select from pg_create_logical_replication_slot(current_database(), 'test_decoding')"
 LONG_VALUE = "(select string_agg(md5(g::text), '') from generate_series(1, 999) g)"
+PARTITIONED = """
+    create unlogged table events (id int primary key, name text) partition by range (id);
+    create unlogged table early partition of events for values from (0) to (9);
+    create unlogged table notes (event int)"""
+PARTITIONED_IN_18 = PARTITIONED.replace("unlogged table events", "table events")
+UPSERT = "insert into counters values ({}, 1) on conflict (k) do update set n = counters.n + 1"
 
 SCRIPTS = {
     "creation": [
@@ -119,6 +125,44 @@ SCRIPTS = {
         "alter table child set unlogged",
         "alter table u set unlogged",
     ],
+    "partitioned tables": [
+        PARTITIONED,
+        "alter table notes add foreign key (event) references events",
+        "alter table notes add other int references events",
+        "alter table events alter name type varchar, add n serial",
+        "alter table notes alter event type bigint",
+        "create index on events (name)",
+        "create table logged (event int references events)",
+        "create table logged (event int)",
+        "alter table logged add foreign key (event) references events",
+        "create publication bad for table events",
+        "alter table events set logged",
+        "alter table events set unlogged",
+        "alter table notes set logged",
+        "create table parted (id int primary key) partition by list (id)",
+        "alter table notes add foreign key (event) references parted",
+        "alter table parted set unlogged",
+    ],
+    "upserts into partitions": [
+        "create table counters (k int unique, n int) partition by list (k)",
+        "create table low partition of counters for values in (1, 2) partition by list (k)",
+        "create unlogged table one partition of low for values in (1)",
+        "create table two partition of low for values in (2)",
+        "create publication whole for all tables",
+        UPSERT.format(1),
+        UPSERT.format(1) + " returning n",
+        f"with unread as ({UPSERT.format(1)}) select",
+        UPSERT.format(2),
+        "table counters",
+    ],
+    "a failed block in an event trigger": [
+        (
+            "create function undo() returns event_trigger language plpgsql as $$ begin"
+            " set local work_mem = '1MB'; perform 1 / 0; exception when others then null; end $$"
+        ),
+        "create event trigger undo on ddl_command_end execute function undo()",
+        TABLE,
+    ],
     "reading pg_class": [
         TABLE,
         "select relname from pg_class where relpersistence = 'u' and relkind = 'r'",
@@ -171,12 +215,15 @@ def major(request):
     return MAJORS[request.param]
 
 
+def decoding_settings(major):
+    plugins = {"output_plugin_libraries": "test_decoding"} if major.number >= 18 else {}
+    return {"wal_level": "logical", **plugins}
+
+
 @pytest.fixture(scope="module")
 def servers(major):
     """A stock server, and one with the extension."""
-    settings = {"wal_level": "logical"}
-    if major.number >= 18:
-        settings["output_plugin_libraries"] = "test_decoding"
+    settings = decoding_settings(major)
     with (
         prepared_postgres(settings | WITHOUT_EXTENSION, major) as stock,
         prepared_postgres(settings, major) as ours,
@@ -224,6 +271,18 @@ def test_pg_dump_calls_them_unlogged(servers):
     assert dumps[1] == dumps[0]
 
 
+def test_a_dump_with_a_key_to_a_partitioned_table_is_restored(servers):
+    _, server = servers
+    login = f"--host={server.socket_directory}", f"--username={ADMIN}"
+    with new_database(server, "original") as original, new_database(server, "restored") as restored:
+        original.execute(PARTITIONED if server.engine.major.number < 18 else PARTITIONED_IN_18)
+        original.execute("alter table notes add foreign key (event) references events")
+        dump = str(server.socket_directory / "original.dump")
+        server.engine.run("pg_dump", *login, "--format=custom", f"--file={dump}", "original")
+        server.engine.run("pg_restore", *login, "--exit-on-error", "--dbname=restored", dump)
+        assert answer(restored, PERSISTENCES) == answer(original, PERSISTENCES)
+
+
 def test_updates_need_no_replica_identity_while_the_table_is_invalidated(servers):
     _, server = servers
     with new_database(server, "busy") as session, server.connect("busy") as other:
@@ -241,6 +300,47 @@ def test_updates_need_no_replica_identity_while_the_table_is_invalidated(servers
         finally:
             granting.join()
         assert session.execute("select n > 1 from u").fetchall() == [(True,)]
+
+
+def test_a_parameter_replicates_them_like_logged_tables(servers, major):
+    stock, _ = servers
+    published = "select tablename from pg_publication_tables order by 1"
+    statements = [
+        "create {} table u (id serial primary key, t text); create {} table keyless (n int)",
+        "create publication named for table u; create publication whole for all tables",
+        SLOT,
+        "copy u from program 'echo 0,first' (format csv)",
+        DECODED,
+        f"insert into u (t) values ({LONG_VALUE}); update u set id = -id",
+        "alter table u alter id type bigint",
+        "create {} table filled as select 1 n",
+        "create {} table if not exists u as select 2 n",
+        "do $$ begin execute 'explain analyze create {} table explained as select 3 n'; end $$",
+        "create materialized view m as select 4; refresh materialized view m",
+        "delete from keyless",
+        "delete from u where id = 0; truncate u",
+        published,
+        DECODED,
+        "select pg_drop_replication_slot(current_database())",
+    ]
+    settings = decoding_settings(major) | {"rds.logically_replicate_unlogged_tables": "1"}
+    with (
+        prepared_postgres(settings, major) as server,
+        new_database(server, "replicated") as ours,
+        new_database(stock, "replicated") as logged,
+    ):
+        for statement in statements:
+            expected = answer(logged, statement.replace("{}", ""))
+            assert answer(ours, statement.replace("{}", "unlogged")) == expected, statement
+        tables = "select relname from pg_class where relpersistence = 'u' and relkind = 'r'"
+        assert set(answer(ours, tables)) == {("u",), ("keyless",), ("filled",), ("explained",)}
+        assert not unlogged.init_forks(server.data)
+        ours.execute("alter table u set logged; alter table u set unlogged")
+        server.stop()
+        server.start({"rds.logically_replicate_unlogged_tables": "0"})
+        with server.connect("replicated") as session:
+            assert answer(session, published) == []
+            session.execute("alter publication named set (publish = 'insert')")
 
 
 def crash(server):
@@ -283,12 +383,15 @@ async def test_relations_that_were_not_logged_are_converted(major):
         with new_database(server, "closed") as session:
             session.execute(FILL)
             before = answer(session, CONTENT), answer(session, PERSISTENCES)
+        server.run(PARTITIONED if major.number < 18 else PARTITIONED_IN_18)
         server.run("alter database closed allow_connections false")
         server.stop()
         server.start()
         async with admin_sessions(server) as sessions:
             await unlogged.convert(sessions, server.data)
         assert not unlogged.init_forks(server.data)
+        for key in ("foreign key (event)", "other int"):
+            server.run("begin", f"alter table notes add {key} references events", "rollback")
         assert server.run("select datallowconn from pg_database where datname = 'closed'") == [
             (False,)
         ]

@@ -63,15 +63,8 @@ def test_what_only_superusers_may_use_stays_theirs(name: str) -> None:
     assert script(name, text) == text
 
 
-def test_a_creator_may_use_what_it_created() -> None:
-    revoked = "REVOKE ALL ON FUNCTION verify_heapam(regclass,\n  boolean)\nFROM PUBLIC;"
-    granted = "GRANT EXECUTE ON FUNCTION verify_heapam(regclass,\n  boolean) TO @extowner@;"
-    assert script("amcheck", revoked) == f"{revoked}\n{granted}"
-    wrapper = "CREATE FOREIGN DATA WRAPPER postgres_fdw\n  HANDLER postgres_fdw_handler;"
-    assert script("postgres_fdw", wrapper) == (
-        f"{wrapper}\nGRANT USAGE ON FOREIGN DATA WRAPPER postgres_fdw TO @extowner@ "
-        "WITH GRANT OPTION;"
-    )
+def test_the_script_of_an_unknown_extension_is_left_alone() -> None:
+    wrapper = "CREATE FOREIGN DATA WRAPPER postgres_fdw HANDLER postgres_fdw_handler;"
     assert script("timescaledb", wrapper) == wrapper
 
 

@@ -18,7 +18,7 @@ from psycopg.conninfo import make_conninfo
 from boreal.comparison.server import Pair, Server, Table
 from boreal.engines.postgres import search_path
 from boreal.engines.postgres.compared_server import PostgresServer, connector
-from boreal.engines.postgres.relations import ENABLE_LOGICAL
+from boreal.engines.postgres.relations import ENABLE_LOGICAL, REPLICATE_UNLOGGED
 from boreal.engines.quoting import literal
 from boreal.errors import BadUsage, Failed, NotNow
 from boreal.rpc.generated.compute_pb2 import BlueContents, BlueGreenRequest, BlueGreenResponse
@@ -70,9 +70,7 @@ alter event trigger {NAME} enable always"""
 A table is removed in the transaction in which it loses its key, so writes to it go on. One
 statement removes all such tables, because that statement fires the trigger again.
 """
-_UNPUBLISHED: Final = f"""select name from {limits.PUBLISHED} and r.oid not in (
-  select prrelid from pg_publication_rel join pg_publication p on p.oid = prpubid
-  where pubname = '{NAME}')"""
+_UNPUBLISHED: Final = f"select name from {limits.PUBLISHED} and not {limits.IS_IN_PUBLICATION}"
 _OPEN: Final = "select count(*) from pg_database where datallowconn and datconnlimit <> -2"
 _SLOTS: Final = f"from pg_replication_slots where {_OURS('slot_name')}"
 _LAG: Final = f"""select count(*), coalesce(max(pg_current_wal_lsn() - confirmed_flush_lsn), 0)
@@ -139,7 +137,7 @@ class PostgresDeployment(Deployment):
         """Check that blue can be replicated. BadUsage with every reason if not."""
         await self._require_logical_wal()
         session = await self._server.session()
-        reasons, with_tables = await self._blockers(), 0
+        reasons, with_tables = await self._blockers(is_published=False), 0
         for database in await catalog.open_databases(session):
             async with self._server.connect(database) as connection:
                 found = await _complaints(connection, limits.UNSUPPORTED)
@@ -220,7 +218,7 @@ class PostgresDeployment(Deployment):
         ((slots, lag_bytes),) = await _rows(await self._server.session(), _LAG)
         if slots < len(record.slots):
             raise BadUsage("a replication slot on blue was dropped, or green fell too far behind")
-        problem = "; ".join(await self._blockers())
+        problem = "; ".join(await self._blockers(is_published=True))
         return BlueGreenResponse(lag_bytes=max(int(lag_bytes), 0), problem=problem)
 
     async def read(self, compared: BlueContents, *, final: bool) -> BlueGreenResponse:
@@ -254,15 +252,21 @@ class PostgresDeployment(Deployment):
         if await _rows(await self._server.session(), "show wal_level") != [("logical",)]:
             raise BadUsage(f"blue/green deployments need logical replication. {ENABLE_LOGICAL}")
 
-    async def _blockers(self) -> list[str]:
+    async def _blockers(self, *, is_published: bool) -> list[str]:
         session = await self._server.session()
         reasons = await _complaints(session, limits.BLOCKERS)
         if await _rows(session, _OPEN) != [(len(await catalog.open_databases(session)),)]:
             reasons.append("rename the databases whose names are not UTF-8")
         for database in await catalog.open_databases(session):
             text = f"truncate the unlogged tables in database {database}, or SET LOGGED"
+            queries = {limits.FILLED_UNLOGGED: text}
+            if is_published:
+                queries[limits.UNLOGGED_UNDER_OTHER_SETTING] = (
+                    f"set {REPLICATE_UNLOGGED} back to its value at the deployment's creation, "
+                    f"for these tables in database {database}"
+                )
             async with self._server.connect(database) as connection:
-                reasons += await _complaints(connection, {limits.FILLED_UNLOGGED: text})
+                reasons += await _complaints(connection, queries)
         return reasons
 
     # --- green -----------------------------------------------------------------------------------
@@ -307,7 +311,9 @@ class PostgresDeployment(Deployment):
 
     def own_server(self) -> PostgresServer:
         """A connection to this writer's server for comparing tables, as the deployment's role."""
-        return PostgresServer(partial(read_session, self._server), skips_functions=True)
+        return PostgresServer(
+            partial(read_session, self._server), skips_functions=True, unlogged=True
+        )
 
     async def blue_server(self, endpoint: str) -> PostgresServer:  # noqa: ARG002
         """Green's connection to blue for comparing tables. BadUsage if there is no subscription.
@@ -318,7 +324,9 @@ class PostgresDeployment(Deployment):
         if not (found := await _rows(await self._server.session(), query)):
             raise BadUsage("green has no subscription to blue")
         return PostgresServer(
-            connector(found[0][0], client_encoding="UTF8", **_TIMEOUTS), skips_functions=True
+            connector(found[0][0], client_encoding="UTF8", **_TIMEOUTS),
+            skips_functions=True,
+            unlogged=True,
         )
 
     async def block_writes(self) -> None:
@@ -400,8 +408,9 @@ async def _publish(connection: Connection, *, even_if_empty: bool = False) -> st
 
 async def _empty_unlogged_tables(green: Connection) -> None:
     """Remove the unlogged rows that green has from the clone, which no change on blue reaches."""
-    if await _rows(green, limits.FILLED_UNLOGGED):
-        tables = ", ".join(f"only {name}" for (name,) in await _rows(green, limits.UNLOGGED))
+    unpublished = await _rows(green, limits.UNPUBLISHED_UNLOGGED)
+    if any(has_rows for _, has_rows in unpublished):
+        tables = ", ".join(f"only {name}" for name, _ in unpublished)
         await _run(green, f"set local session_replication_role = replica; truncate {tables}")
 
 

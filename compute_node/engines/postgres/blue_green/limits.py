@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from boreal.engines.postgres.relations import HAS_KEY, RELATIONS, USER_SCHEMA
+from boreal.engines.postgres.relations import HAS_KEY, IS_DECODED, RELATIONS, USER_SCHEMA
 from compute_node.engines.blue_green import NAME
 
 # ruff: noqa: S608 - the queries are composed of constants
@@ -12,7 +12,7 @@ from compute_node.engines.blue_green import NAME
 ALL_RELATIONS: Final = f"""(select c.*, format('%I.%I', nspname, relname) as name
   from pg_class c join pg_namespace n on n.oid = relnamespace where {USER_SCHEMA}) r"""
 """A FROM item `r` for the relations in users' schemas, including those of extensions."""
-_TABLES: Final = f"({RELATIONS}) r where relkind = 'r' and relpersistence = 'p'"
+_TABLES: Final = f"({RELATIONS}) r where relkind = 'r' and {IS_DECODED}"
 _INCOMPARABLE: Final = """with recursive parts (type) as (
     select t.oid from pg_type t where typrelid = r.oid
     union select part from parts join pg_type t on t.oid = type, lateral (
@@ -34,16 +34,27 @@ HAS_IDENTITY: Final = f"""({HAS_KEY} or relreplident = 'f' and not exists ({_INC
 
 Without a replica identity, UPDATE and DELETE of a published table fail.
 """
-PUBLISHED: Final = (
-    f"{ALL_RELATIONS} where relkind = 'r' and relpersistence = 'p' and {HAS_IDENTITY}"
-)
+PUBLISHED: Final = f"{ALL_RELATIONS} where relkind = 'r' and {IS_DECODED} and {HAS_IDENTITY}"
 """A FROM item and a WHERE clause for the tables to publish.
 
 An extension's table without an identity is not replicated. A switchover fails if it differs.
 """
-UNLOGGED: Final = f"select name from {ALL_RELATIONS} where relkind = 'r' and relpersistence = 'u'"
-FILLED_UNLOGGED: Final = f"""select name from {ALL_RELATIONS}
-  where case when relkind = 'r' and relpersistence = 'u' then pg_relation_size(oid) > 0 end"""
+IS_IN_PUBLICATION: Final = f"""(r.oid in (select prrelid from pg_publication_rel
+  join pg_publication p on p.oid = prpubid where pubname = '{NAME}'))"""
+_UNLOGGED: Final = f"{ALL_RELATIONS} where relkind = 'r' and relpersistence = 'u'"
+UNPUBLISHED_UNLOGGED: Final = (
+    f"select name, pg_relation_size(oid) > 0 from {_UNLOGGED} and not {IS_IN_PUBLICATION}"
+)
+FILLED_UNLOGGED: Final = f"""select name from {ALL_RELATIONS} where case
+  when relkind = 'r' and relpersistence = 'u' and not {IS_DECODED} then pg_relation_size(oid) > 0
+  end"""
+"""A query for the unlogged tables that have rows which blue does not replicate."""
+UNLOGGED_UNDER_OTHER_SETTING: Final = (
+    f"select name from {_UNLOGGED} and {HAS_IDENTITY} and {IS_DECODED} <> {IS_IN_PUBLICATION}"
+)
+"""A query for the unlogged tables that were published, or left out, under another value of
+rds.logically_replicate_unlogged_tables.
+"""
 MATERIALIZED_VIEWS: Final = (
     f"select name from ({RELATIONS}) r where relkind = 'm' and relispopulated"
 )

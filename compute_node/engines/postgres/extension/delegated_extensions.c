@@ -5,6 +5,8 @@
  * transaction sees. So PostgreSQL's rules for trusted extensions still apply, and the user owns the
  * extension and can update and drop it. The scripts that require rds_superuser also accept
  * boreal.extension_is_delegated (boreal/engines/postgres/extension_scripts.py).
+ *
+ * Members of rds_superuser get that privilege for every extension, in every database.
  */
 #include "extension.h"
 
@@ -80,7 +82,8 @@ needs_create_privilege(const Node *statement)
 		extension = ((const AlterExtensionStmt *) statement)->extname;
 	else
 		return false;
-	return !XactReadOnly && is_delegated(extension, GetUserId()) &&
+	return !XactReadOnly &&
+		   (is_delegated(extension, GetUserId()) || is_rds_superuser(GetUserId())) &&
 		   object_aclcheck(DatabaseRelationId, MyDatabaseId, GetUserId(), ACL_CREATE) !=
 			   ACLCHECK_OK;
 }

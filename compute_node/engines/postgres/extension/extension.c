@@ -13,18 +13,21 @@
  *	catalog_locks.c		no prepared transaction holds an exclusive lock on a system catalog
  *	password_commands.c	rds_password and rds.restrict_password_commands
  *	delegated_extensions.c	rds_extension and rds.allowed_delegated_extensions
+ *	extension_owners.c	members of rds_superuser update and drop each other's extensions
  *	owner_rights.c		users' code never runs as a superuser
  *	binary_upgrade.c	pg_upgrade restores the schema without running users' code
  *	membership.c		the REPLICATION attribute follows membership of rds_replication
  *	bypass_rls.c		members of rds_superuser can give the BYPASSRLS attribute
  *	other_extensions.c	remedies for a missing extension; guards for pg_cron and pg_hint_plan
  *	cron_tables.c		rds_superuser's COPY and policies on pg_cron's tables
- *	repack.c			pg_repack swaps only the files of relations with the same layout
+ *	repack.c			pg_repack swaps only relations with the same layout; its trigger's rights
  *	collation_versions.c	indexes are not used under another version of their collation
  *	unlogged.c			unlogged tables are WAL-logged, and keep their rows
  *	unlogged_files.c	moves their pages to WAL-logged files
  *	unlogged_catalog.c	pg_class shows them as unlogged
- *	unlogged_publications.c	publications and logical decoding skip them
+ *	unlogged_decoding.c	logical decoding skips them; rds.logically_replicate_unlogged_tables
+ *	unlogged_publications.c	publications skip them
+ *	unlogged_identity.c	they need no replica identity
  *	replication.c		users get logical replication only
  *	subscriptions.c		holds subscriptions back after a promotion
  *	cutover.c			the apply workers of imports and blue/green; green's write block
@@ -107,7 +110,12 @@ _PG_init(void)
 	init_iam_auth(); /* first: an unauthenticated client learns nothing else */
 	init_client_notice();
 	init_session_report();
-	init_unlogged_publications();
+	init_unlogged_decoding();
+	if (!replicates_unlogged)
+	{
+		init_unlogged_publications();
+		init_unlogged_identity();
+	}
 	init_replication();
 	init_subscriptions();
 	init_cutover();
@@ -135,6 +143,7 @@ _PG_init(void)
 	init_catalog_locks();
 	init_other_extensions();
 	init_delegated_extensions();
+	init_extension_owners();
 	init_cron_tables();
 	init_repack();
 	init_collation_versions();

@@ -55,6 +55,9 @@ extern Oid command_user;
 /* The setting boreal.like_aurora: whether Aurora's refusals are errors, or only logged. */
 extern bool like_aurora;
 
+/* The setting rds.logically_replicate_unlogged_tables. */
+extern bool replicates_unlogged;
+
 /*
  * Reports that the session does what a rule of boreal/engines/differences describes, to `object`
  * (which may be NULL). With like_aurora that is the rule's error, and otherwise it is logged once.
@@ -114,6 +117,7 @@ extern void init_role_grants(void);
 extern void init_predefined_roles(void);
 extern void init_password_commands(void);
 extern void init_delegated_extensions(void);
+extern void init_extension_owners(void);
 extern void init_all_data(void);
 extern void init_catalog_locks(void);
 extern void init_collation_versions(void);
@@ -123,7 +127,9 @@ extern void init_repack(void);
 extern void init_unlogged(void);
 extern void init_unlogged_catalog(void);
 extern void init_hidden_functions(void);
+extern void init_unlogged_decoding(void);
 extern void init_unlogged_publications(void);
+extern void init_unlogged_identity(void);
 
 /* Wraps the built-in functions of that C name. */
 extern void wrap_builtin(const char *name, PGFunction wrapper);
@@ -134,6 +140,9 @@ extern const WrappedBuiltin *called_builtin(FunctionCallInfo fcinfo);
 /* Whether users know the relation as unlogged, although its changes are logged (unlogged.c). */
 extern bool is_unlogged(const FormData_pg_class *class);
 extern bool is_unlogged_relation(Oid relation); /* false if it does not exist */
+
+/* Sets or clears the mark of a relation, of its indexes and of its TOAST table. */
+extern void mark_unlogged(Oid relation, bool unlogged);
 
 /* Copies a relation that PostgreSQL does not log to a new, WAL-logged file. Returns its number. */
 extern RelFileNumber copy_to_logged_file(Relation relation);
@@ -150,6 +159,9 @@ extern bool refreshes_system_collation(const Node *statement);
 /* Switch to the bootstrap superuser, and back. */
 extern SavedUser become_superuser(void);
 extern void restore_user(SavedUser saved);
+
+/* Calls a function as `role`, in a security-restricted operation. */
+extern Datum call_function_as(Oid role, PGFunction function, FunctionCallInfo call);
 
 /* Plans as `role`, in a security-restricted operation, and inlines only built-in functions. */
 extern PlannedStmt *plan_as(Oid role, planner_hook_type planner, Query *query, const char *text,

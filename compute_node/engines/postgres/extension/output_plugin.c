@@ -429,6 +429,8 @@ on_truncate(LogicalDecodingContext *context, ReorderBufferTXN *transaction pg_at
 	{
 		const Oid oid = RelationGetRelid(truncated[i]), table = replicated_as(oid);
 
+		if (is_unlogged(truncated[i]->rd_rel))
+			continue;
 		if (table == oid)
 			whole = lappend_oid(whole, table);
 		else if (OidIsValid(table))

@@ -231,20 +231,25 @@ refuse_call(Oid function, Oid owner)
 						   get_func_name(function), GetUserNameFromId(owner, false))));
 }
 
+Datum
+call_function_as(Oid role, PGFunction function, FunctionCallInfo call)
+{
+	const SavedRights saved = lower_rights(role);
+	const Datum result = function(call);
+
+	restore_rights(saved);
+	return result;
+}
+
 static Datum
 call_as_role(FunctionCallInfo call)
 {
 	const Oid role = pending_role;
-	SavedRights saved;
-	Datum result;
 
 	call->flinfo->fn_addr = pending_function;
 	if (!may_become(role))
 		refuse_call(call->flinfo->fn_oid, role);
-	saved = lower_rights(role);
-	result = FunctionCallInvoke(call);
-	restore_rights(saved);
-	return result;
+	return call_function_as(role, call->flinfo->fn_addr, call);
 }
 
 static Datum

@@ -4,6 +4,8 @@
  * They trust their caller to have made a faithful copy. With another layout the server would
  * misread the rows, and crash or return its own memory. The rewritten script makes the client's
  * copies pass (boreal/engines/postgres/extension_scripts.py).
+ *
+ * Its trigger, which upstream runs as the superuser, runs as the role that is repacking the table.
  */
 #include "extension.h"
 
@@ -15,6 +17,7 @@
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
 #include "commands/tablecmds.h"
+#include "commands/trigger.h"
 #include "fmgr.h"
 #include "nodes/makefuncs.h"
 #include "utils/datum.h"
@@ -25,7 +28,7 @@
 #define SCHEMA "repack"
 
 static fmgr_hook_type next_hook;
-static PGFunction unchecked_table_swap, unchecked_index_swap;
+static PGFunction unchecked_table_swap, unchecked_index_swap, original_trigger;
 
 static void
 require(bool holds, Relation original, const char *difference)
@@ -165,6 +168,26 @@ swap_index(PG_FUNCTION_ARGS)
 	return unchecked_index_swap(fcinfo);
 }
 
+/*
+ * The trigger inserts into a table that the client has made. Its owner could have put code there,
+ * and is the only role that may write to it. The lock keeps the name with that table.
+ */
+static Datum
+log_change(PG_FUNCTION_ARGS)
+{
+	SavedUser writer;
+	Oid table, log;
+
+	if (!CALLED_AS_TRIGGER(fcinfo))
+		return original_trigger(fcinfo); /* it raises the error */
+	table = RelationGetRelid(((TriggerData *) fcinfo->context)->tg_relation);
+	writer = become_superuser(); /* it needs no privilege on the schema */
+	log = RangeVarGetRelid(makeRangeVar(SCHEMA, psprintf("log_%u", table), -1), RowExclusiveLock,
+						   false);
+	restore_user(writer);
+	return call_function_as(relation_owner(log), original_trigger, fcinfo);
+}
+
 /* Users can create functions of these names too, but not in C. */
 static void
 wrap(FmgrInfo *function, const char *name, PGFunction checked, PGFunction *unchecked)
@@ -184,7 +207,7 @@ wrap(FmgrInfo *function, const char *name, PGFunction checked, PGFunction *unche
 	ReleaseSysCache(row);
 }
 
-/* PostgreSQL calls this for every function with a SET clause, which the script gives to both. */
+/* PostgreSQL calls this for every function with a SET clause, which all three have. */
 static void
 repack_on_call(FmgrHookEventType event, FmgrInfo *function, Datum *private)
 {
@@ -193,6 +216,8 @@ repack_on_call(FmgrHookEventType event, FmgrInfo *function, Datum *private)
 		wrap(function, "repack_swap", swap_table, &unchecked_table_swap);
 		wrap(function, "repack_index_swap", swap_index, &unchecked_index_swap);
 	}
+	else if (event == FHET_START && function->fn_strict && function->fn_nargs == 0)
+		wrap(function, "repack_trigger", log_change, &original_trigger);
 	if (next_hook)
 		next_hook(event, function, private);
 }

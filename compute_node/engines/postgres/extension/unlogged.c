@@ -10,7 +10,7 @@
  * PostgreSQL creates an unlogged relation as usual. At the end of the statement, it gets a logged
  * file and the mark. So no transaction commits a relation with an init fork, and to the access
  * methods a marked relation is like any other. What remains is what users can observe: here the
- * rules for DDL and for readers, and the rest in unlogged_catalog.c and unlogged_publications.c.
+ * rules for DDL and for readers, and the rest in the other unlogged_*.c.
  *
  * Invariant, between statements: a table's indexes and TOAST table have the mark if it has.
  */
@@ -34,6 +34,7 @@
 #include "miscadmin.h"
 #include "storage/lmgr.h"
 #include "tcop/utility.h"
+#include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/guc.h"
@@ -48,6 +49,10 @@
 
 /* What the transaction has created or altered, and has not been examined yet. */
 static List *changed_relations, *new_constraints;
+
+/* What was marked in a subtransaction, whose abort would undo the mark but not an earlier change.
+ */
+static List *provisionally_marked;
 
 static object_access_hook_type unlogged_next_access;
 static ProcessUtility_hook_type unlogged_next_utility;
@@ -97,29 +102,33 @@ store_mark(Oid relation, bool unlogged, RelFileNumber file)
 	table_close(catalog, RowExclusiveLock);
 }
 
-/* Sets or clears the mark of a relation, of its indexes and of its TOAST table. */
-static void
-mark(Oid id, bool unlogged)
+void
+mark_unlogged(Oid id, bool unlogged)
 {
 	const bool lacks_wal = get_rel_persistence(id) == RELPERSISTENCE_UNLOGGED;
-	Relation relation = relation_open(id, lacks_wal ? AccessExclusiveLock : AccessShareLock);
+	/* pg_upgrade fixes the file numbers. The agent leaves the init forks out of the new volume. */
+	const bool needs_file =
+		lacks_wal && RELKIND_HAS_STORAGE(get_rel_relkind(id)) && !IsBinaryUpgrade;
+	Relation relation = relation_open(id, needs_file ? AccessExclusiveLock : AccessShareLock);
+	const bool changes = lacks_wal || is_unlogged(relation->rd_rel) != unlogged;
 	List *parts = RelationGetIndexList(relation);
 	ListCell *cell;
 
 	if (OidIsValid(relation->rd_rel->reltoastrelid))
 		parts = lappend_oid(parts, relation->rd_rel->reltoastrelid);
-	/* pg_upgrade fixes the file numbers. The agent leaves the init forks out of the new volume. */
-	if (lacks_wal && !IsBinaryUpgrade)
+	if (needs_file)
 	{
 		store_mark(id, unlogged, copy_to_logged_file(relation));
 		RelationAssumeNewRelfilelocator(relation);
 	}
-	else if (lacks_wal || is_unlogged(relation->rd_rel) != unlogged)
+	else if (changes)
 		store_mark(id, unlogged, InvalidRelFileNumber);
 	relation_close(relation, NoLock);
 	CommandCounterIncrement();
 	foreach(cell, parts)
-		mark(lfirst_oid(cell), unlogged);
+		mark_unlogged(lfirst_oid(cell), unlogged);
+	if (!changes) /* a statement such as ALTER INDEX ... RENAME keeps no lock on the table */
+		UnlockRelationOid(id, AccessShareLock);
 }
 
 /* --- the end of a statement ------------------------------------------------------------------ */
@@ -150,7 +159,8 @@ can_be_marked(Oid relation)
 {
 	const char kind = get_rel_relkind(relation);
 
-	return kind == RELKIND_RELATION || kind == RELKIND_SEQUENCE;
+	return kind == RELKIND_RELATION || kind == RELKIND_PARTITIONED_TABLE ||
+		   kind == RELKIND_SEQUENCE;
 }
 
 /* An enclosing statement, such as CREATE TABLE AS, may still be writing to the file. */
@@ -188,20 +198,24 @@ examine_changes(void)
 		return;
 	changed_relations = new_constraints = NIL;
 	CommandCounterIncrement();
+	if (IsSubTransaction())
+		foreach(cell, relations)
+			remember(&provisionally_marked, lfirst_oid(cell));
 	foreach(cell, constraints)
 		check_new_constraint(lfirst_oid(cell));
 	foreach(cell, relations)
 	{
 		Oid id = lfirst_oid(cell);
 
-		if (get_rel_relkind(id) == RELKIND_INDEX)
+		if (get_rel_relkind(id) == RELKIND_INDEX ||
+			get_rel_relkind(id) == RELKIND_PARTITIONED_INDEX)
 			id = IndexGetRelation(id, true);
 		if (!is_unlogged_relation(id) || !can_be_marked(id))
 			continue;
 		if (get_rel_persistence(id) == RELPERSISTENCE_UNLOGGED && is_in_use(id))
 			remember(&changed_relations, id);
 		else
-			mark(id, true);
+			mark_unlogged(id, true);
 	}
 	list_free(relations);
 	list_free(constraints);
@@ -213,12 +227,16 @@ unlogged_on_transaction(XactEvent event, void *unused pg_attribute_unused())
 {
 	if (event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE)
 	{
+		ListCell *cell;
+
+		foreach(cell, provisionally_marked)
+			remember(&changed_relations, lfirst_oid(cell));
 		examine_changes();
 		if (changed_relations != NIL)
 			elog(ERROR, "unlogged relation %u is still in use at the commit",
 				 linitial_oid(changed_relations));
 	}
-	changed_relations = new_constraints = NIL;
+	changed_relations = new_constraints = provisionally_marked = NIL;
 }
 
 /* --- SET LOGGED and SET UNLOGGED ------------------------------------------------------------- */
@@ -258,7 +276,7 @@ static void
 mark_sequence(Oid sequence, bool unlogged)
 {
 	LockRelationOid(sequence, AccessExclusiveLock);
-	mark(sequence, unlogged);
+	mark_unlogged(sequence, unlogged);
 }
 
 static void
@@ -270,16 +288,25 @@ set_persistence(AlterTableStmt *alter, bool unlogged)
 	if (!can_be_marked(table) || get_rel_persistence(table) == RELPERSISTENCE_TEMP ||
 		is_unlogged_relation(table) == unlogged)
 		return;
-	if (unlogged && GetRelationPublications(table) != NIL)
+	if (unlogged && !replicates_unlogged && GetRelationPublications(table) != NIL)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("cannot change table \"%s\" to unlogged because it is part of a "
 							   "publication",
 							   get_rel_name(table)),
 						errdetail("Unlogged relations cannot be replicated.")));
 	check_references(table, unlogged);
-	mark(table, unlogged);
+	if (get_rel_relkind(table) == RELKIND_PARTITIONED_TABLE)
+		return;
+	mark_unlogged(table, unlogged);
 	foreach(cell, getOwnedSequences(table))
 		mark_sequence(lfirst_oid(cell), unlogged);
+}
+
+static bool
+accepts_persistence_command(Oid relation)
+{
+	return can_be_marked(relation) && !(REFUSES_PARTITIONED_PERSISTENCE &&
+										get_rel_relkind(relation) == RELKIND_PARTITIONED_TABLE);
 }
 
 /* The statement's only SET LOGGED or SET UNLOGGED; NULL if it has none. */
@@ -301,6 +328,68 @@ persistence_command(const AlterTableStmt *alter)
 		found = command;
 	}
 	return found;
+}
+
+/* --- partitioned tables without the mark ----------------------------------------------------- */
+
+/*
+ * An import or an old release can leave those. They have no init fork by which the agent could find
+ * them, and only a foreign key from a marked table needs the mark. So ALTER TABLE sets it first.
+ */
+static void
+mark_partitioned(Oid table)
+{
+	if (get_rel_relkind(table) != RELKIND_PARTITIONED_TABLE ||
+		get_rel_persistence(table) != RELPERSISTENCE_UNLOGGED)
+		return;
+	LockRelationOid(table, ShareRowExclusiveLock); /* as for a foreign key */
+	if (SearchSysCacheExists1(RELOID, ObjectIdGetDatum(table)))
+		mark_unlogged(table, true);
+}
+
+static void
+mark_named_tables(const List *constraints)
+{
+	ListCell *cell;
+
+	foreach(cell, constraints)
+		if (lfirst_node(Constraint, cell)->contype == CONSTR_FOREIGN)
+			mark_partitioned(
+				RangeVarGetRelid(lfirst_node(Constraint, cell)->pktable, NoLock, true));
+}
+
+/* A column's new type creates its foreign keys again. */
+static void
+mark_tables_of_keys(AlterTableStmt *alter)
+{
+	const Oid id = AlterTableLookupRelation(alter, AccessExclusiveLock);
+	Relation table = try_relation_open(id, NoLock);
+	ListCell *cell;
+
+	if (!table)
+		return;
+	foreach(cell, copyObject(RelationGetFKeyList(table)))
+		mark_partitioned(lfirst_node(ForeignKeyCacheInfo, cell)->confrelid);
+	relation_close(table, NoLock);
+}
+
+static void
+mark_involved_tables(AlterTableStmt *alter, Oid table)
+{
+	ListCell *cell;
+
+	mark_partitioned(table);
+	foreach(cell, alter->cmds)
+	{
+		const AlterTableCmd *command = lfirst(cell);
+
+		if (command->subtype == AT_AddConstraint)
+			mark_named_tables(list_make1(command->def));
+		else if (command->subtype == AT_AddColumn)
+			mark_named_tables(castNode(ColumnDef, command->def)->constraints);
+		else if (command->subtype == AT_AlterColumnType)
+			mark_tables_of_keys(alter);
+	}
 }
 
 /* --- the hooks ------------------------------------------------------------------------------- */
@@ -353,8 +442,11 @@ unlogged_on_utility(PlannedStmt *planned, const char *text, bool is_read_only,
 					  ? RangeVarGetRelid(((AlterTableStmt *) planned->utilityStmt)->relation,
 										 NoLock, true)
 					  : InvalidOid;
+	if (source != PROCESS_UTILITY_SUBCOMMAND && is_unlogged_relation(altered) && !XactReadOnly &&
+		object_ownercheck(RelationRelationId, altered, GetUserId()))
+		mark_involved_tables((AlterTableStmt *) planned->utilityStmt, altered);
 	/* PostgreSQL checks SET LOGGED like SET UNLOGGED, and then has nothing to do for it. */
-	if (IsA(planned->utilityStmt, AlterTableStmt) && can_be_marked(altered) &&
+	if (IsA(planned->utilityStmt, AlterTableStmt) && accepts_persistence_command(altered) &&
 		persistence_command((AlterTableStmt *) planned->utilityStmt))
 	{
 		planned = copyObject(planned);

@@ -33,5 +33,8 @@
 #define RUN_ARGUMENTS query, direction, count, once
 #endif
 
+/* Before, SET LOGGED and SET UNLOGGED check a partitioned table, and then leave it as it is. */
+#define REFUSES_PARTITIONED_PERSISTENCE (PG_MAJORVERSION_NUM >= 18)
+
 /* The I/O subsystem then pins a buffer once more while it is read. */
 #define HAS_ASYNCHRONOUS_IO (PG_MAJORVERSION_NUM >= 18)
