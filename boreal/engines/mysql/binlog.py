@@ -44,4 +44,6 @@ def plugin_options(settings: Mapping[str, str]) -> dict[str, str]:
     would have, given the user's `settings`.
     """
     values = {**defaults_of(""), **settings}
+    if values[_FORMAT].upper() == "STATEMENT":  # stored before it was refused
+        values[_FORMAT] = "ROW"
     return {f"aurora_{name}": values[name].upper() for name in _SETTINGS}

@@ -275,7 +275,7 @@ OF_THE_AGENT: Final = {each.name: each for each in (_RPO, _SCALE_DOWN, _EVICTION
 }
 """The settings that only Boreal's own processes read, by name. The server has no such variables."""
 _BINLOG_AS_SHOWN = (
-    _text("binlog_format", "OFF", "ROW MIXED STATEMENT OFF", "Any format but OFF gives ROW."),
+    _text("binlog_format", "OFF", "ROW MIXED STATEMENT OFF", "MIXED gives ROW; no STATEMENT."),
     _text("gtid_mode", "ON", "OFF OFF_PERMISSIVE ON_PERMISSIVE ON", "Every commit has a GTID."),
     _text("enforce_gtid_consistency", "ON", "OFF ON WARN", "Refuses statements unsafe for GTIDs."),
 )

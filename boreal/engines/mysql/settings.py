@@ -124,7 +124,12 @@ def parse(items: Iterable[str]) -> dict[str, str]:
 def admit(chosen: Mapping[str, str]) -> None:
     """Raise BadUsage for a reserved or unknown setting, or an invalid value."""
     for name, text in chosen.items():
-        value_of(name, text, _TYPICAL_SIZE)
+        if (name, value_of(name, text, _TYPICAL_SIZE)) == ("binlog_format", "STATEMENT"):
+            raise BadUsage(
+                "binlog_format cannot be STATEMENT: Boreal logs only rows, so a tool that has a "
+                "replica run its statements, like pt-table-checksum, would find no difference. "
+                "Use ROW"
+            )
 
 
 def value_of(name: str, text: str, size: Size) -> Value:

@@ -941,7 +941,7 @@ class FollowerReport(_message.Message):
     floor_lsn: _builtins.int
     """GC horizon: the reader requests no page at an older LSN"""
     oldest_xmin: _builtins.int
-    """hot_standby_feedback as a 64-bit transaction id; 0: none"""
+    """hot_standby_feedback as a 64-bit transaction id; in MySQL, the oldest snapshot's LSN. 0: none"""
     lag_us: _builtins.int
     @_builtins.property
     def volume(self) -> _common_pb2.VolumeRef:

@@ -35,6 +35,7 @@ from compute_node.engines.mysql.replication.delaying_relay import DelayingRelay
 from compute_node.engines.mysql.replication.follower import Follower, Source
 from compute_node.engines.mysql.replication.local_source import LocalSource
 from compute_node.engines.mysql.replication.progress import Mark, Progress
+from compute_node.engines.mysql.replication.purge_hold import OldestSnapshot
 from compute_node.engines.mysql.replication.replica import Replica
 from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.engines.mysql.server.session import Session
@@ -78,6 +79,7 @@ class Reader:
         self._relay = DelayingRelay(delay)
         self._probe = QuorumProbe(context.storage)
         self._progress = Progress()
+        self._snapshot = OldestSnapshot()
         self._follower = Follower(self, self._report)
         self._local = LocalSource(context, self)
         self._secondary = context.view.is_secondary
@@ -121,6 +123,13 @@ class Reader:
         return self._progress.lag_us(time.monotonic())
 
     @property
+    def oldest_snapshot(self) -> Lsn:
+        """The LSN up to which every session's snapshot has all commits; 0 before the server
+        starts.
+        """
+        return self._snapshot.lsn or self._read_point
+
+    @property
     def cut_off(self) -> bool:
         """Whether fewer storage nodes answer than a writer needs."""
         return self._probe.cut_off
@@ -145,6 +154,7 @@ class Reader:
             volume=volume_ref(storage.volume, storage.epoch),
             replay_lsn=self.replayed,
             floor_lsn=self._read_point,
+            oldest_xmin=self.oldest_snapshot,
             lag_us=self.lag_us,
         )
 
@@ -321,6 +331,10 @@ class Reader:
                 )
                 tasks.spawn(gate, "topology gate")
                 tasks.spawn(self._relay.run(), "delaying relay")
+                snapshots = self._snapshot.watch(
+                    session, lambda: self.replayed, self._follower.report_soon
+                )
+                tasks.spawn(snapshots, "oldest snapshot")
                 await self._replicate(session)
 
     async def _replicate(self, session: Session) -> NoReturn:

@@ -71,6 +71,7 @@ class Writer:
             plan.lineage,
             DurableWal(self.shipper.buffer, RecordEnds(plan.end)),
             contacts=lambda: self.shipper.contacts,
+            on_xmin=self.publisher.record_snapshot,
         )
         self.update(context.view)
         self._horizons = GcHorizons(start=plan.end, restored_redo=context.restore.bundle_end)

@@ -29,7 +29,9 @@ def test_a_replica_gets_nothing_for_a_while(cluster):
 
     simulate(cluster, 100, f'READ REPLICA FAILURE /* whom: */ TO "{reader}"')
     assert cluster.gtids() == executed
-    until(lambda: at_reader(RECEIVER) == [("OFF",)], "the failure")
+    until(
+        lambda: cluster.query_hidden(RECEIVER, cluster.dsn_of(reader)) == [("OFF",)], "the failure"
+    )
     cluster.run("insert into seen values (1)")
     until(lambda: cluster.instance_status(reader).replay_lag_us > 1_200_000, "lag")
     assert at_reader("select count(*) from seen") == [(0,)]

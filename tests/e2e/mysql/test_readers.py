@@ -143,6 +143,33 @@ def number_keyless_rows(cluster):
     )
 
 
+def check_that_a_snapshot_holds_back_the_purge(cluster, report):
+    """`report` is a session of a reader, in any region."""
+    update, commits = "update counter set n = n + 1", 50
+    purged = r"Purge done for trx's n:o < (\d+)"
+
+    def after_a_commit(figure):
+        return int(re.search(figure, cluster.run(update, "show engine innodb status")[0][2])[1])
+
+    cluster.run("create table counter (id int key, n int) select 1 id, 0 n")
+    rows(report, "start transaction with consistent snapshot")
+    first = after_a_commit(r"Trx id counter (\d+)")
+    cluster.run(*[update] * commits)
+    # The writer opens four a second, and without that snapshot keeps about five.
+    until(lambda: after_a_commit(r"(\d+) read views open") >= 12, "the writer's read views")
+    assert after_a_commit(purged) <= first
+    assert after_a_commit(r"History list length (\d+)") >= commits
+    without_session = "information_schema.innodb_trx where trx_mysql_thread_id = 0"
+    assert cluster.query(f"select 1 from {without_session}") == []
+    rows(report, "commit")
+    until(lambda: after_a_commit(purged) > first + commits, "the purge")
+
+
+def test_a_readers_snapshot_holds_back_the_writers_purge_until_it_ends(cluster):
+    with cluster.connect(cluster.dsn_of(reader_of(cluster))) as report:
+        check_that_a_snapshot_holds_back_the_purge(cluster, report)
+
+
 def test_rows_that_ddl_numbers_come_from_the_volume(cluster):
     reader = reader_of(cluster)
     began = incarnation(cluster, reader)

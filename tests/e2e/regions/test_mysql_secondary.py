@@ -21,6 +21,7 @@ from tests.e2e.mysql.cluster import rows
 from tests.e2e.mysql.test_readers import (
     READ_ONLY,
     binlogs,
+    check_that_a_snapshot_holds_back_the_purge,
     fill,
     incarnation,
     number_keyless_rows,
@@ -76,6 +77,12 @@ def test_a_reader_applies_the_primarys_commits_and_refuses_its_own(pair):
                 rows(session, "insert into notes values (2)")
         assert refusal.value.args[0] == READ_ONLY
         until(lambda: secondary.instance_status(reader).replay_lag_us == 0, "no lag")
+
+
+@pytest.mark.long
+def test_a_readers_snapshot_holds_back_the_primarys_purge(pair):
+    with pair.secondary.connect(pair.secondary.reader_dsn) as report:
+        check_that_a_snapshot_holds_back_the_purge(pair.primary, report)
 
 
 def test_rows_that_ddl_numbers_come_from_the_regions_volume(pair):

@@ -285,11 +285,6 @@ async def test_a_session_cannot_change_what_the_binlog_has(cluster):
             cluster.run(f"set {setting}")
 
 
-async def test_rows_arrive_from_a_session_that_asks_for_statements(two):
-    two.run("set binlog_format = statement", "delete from b")
-    await two.check()
-
-
 async def test_copies_beside_writers_converge(two):
     def write():
         pick = random.Random(43)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import pytest
 
+from boreal.engines.mysql.binlog import plugin_options
 from boreal.engines.mysql.parameters import PARAMETERS
 from boreal.engines.mysql.settings import admit, parse, value_of
 from boreal.errors import BadUsage
@@ -22,6 +23,11 @@ def test_names_are_normalized():
     }
     with pytest.raises(BadUsage, match="NAME=VALUE"):
         parse(["wait_timeout"])
+
+
+def test_a_stored_format_of_statements_keeps_the_binlog_and_is_shown_as_rows():
+    stored = {"binlog_format": value_of("binlog_format", "statement", SIZE)}
+    assert plugin_options(stored)["aurora_binlog_format"] == "ROW"
 
 
 def test_every_default_is_valid():
@@ -62,6 +68,7 @@ def test_values(name, text, value):
         ("ssl_cipher", "HIGH", "by name"),
         ("ssl_cipher", "TLS_AES_128_GCM_SHA256", "tls_ciphersuites"),
         ("autocommit", "2", "0,1"),
+        ("binlog_format", "statement", "pt-table-checksum"),
         ("sql_mode", "ANSI,", "allowed values"),
         ("character_set_server", "utf16", "allowed values"),
         ("system_time_zone", "Mars/Olympus", "from tzdata"),

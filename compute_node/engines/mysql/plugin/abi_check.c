@@ -56,6 +56,11 @@ bool store_user_variable(
 	bool
 		is_unsigned) __asm__("_ZN14user_var_entry5storeEPKvm11Item_resultPK12CHARSET_INFO10Derivationb");
 
+InnodbIndex *create_index(const char *table, const char *name, unsigned long space,
+						  unsigned long type,
+						  unsigned long fields) __asm__("_Z21dict_mem_index_createPKcS0_mmm");
+void free_index(InnodbIndex *) __asm__("_Z19dict_mem_index_freeP12dict_index_t");
+
 /* --- sizes ----------------------------------------------------------------------------------- */
 
 #define HAS_DECLARED_SIZE(variable) (bytes_of_symbol(&variable) == sizeof variable)
@@ -100,12 +105,18 @@ variable_methods_fit(void)
 	return has_room_in_copy(variable_methods, VARIABLE_METHODS);
 }
 
-/* The one method that is found by its slot, and not by its address. */
+/* These two have a method that is found by its slot, and not by its address. */
 static bool
 visitors_fit(void)
 {
 	return count_slots(list_process_methods) == VISIT_SESSION_SLOT + 1 &&
 		   count_slots(fill_process_methods) == VISIT_SESSION_SLOT + 1;
+}
+
+static bool
+event_methods_fit(void)
+{
+	return count_slots(event_methods) == EVENT_METHODS;
 }
 
 static bool
@@ -222,7 +233,6 @@ inplace_info_fits(void)
 static bool
 user_variable_fits(void)
 {
-	enum { INT_RESULT = 2 };
 	const CharacterSet *collation = &my_charset_utf8mb4_bin;
 	const uint64_t value = 1;
 	Scratch scratch = {0};
@@ -234,6 +244,18 @@ user_variable_fits(void)
 	return (uintptr_t) variable->value - (uintptr_t) &scratch < sizeof scratch &&
 		   variable->length == sizeof value && variable->type == INT_RESULT &&
 		   variable->collation == collation && variable->is_unsigned;
+}
+
+static bool
+index_fits(void)
+{
+	enum { SPACE = 0x1234567 };
+	InnodbIndex *index = create_index("", "", SPACE, DICT_UNIQUE, 1);
+
+	if (!index || index->space != SPACE || index->type != DICT_UNIQUE)
+		return false;
+	free_index(index);
+	return true;
 }
 
 bool
@@ -248,6 +270,7 @@ check_abi(void)
 		{protocols_fit, "the virtual tables of Protocol_classic"},
 		{variable_methods_fit, "the virtual table of sys_var"},
 		{visitors_fit, "the virtual tables of Do_THD_Impl"},
+		{event_methods_fit, "the virtual table of dd::Event_impl"},
 		{page_size_fits, "InnoDB's page size"},
 		{character_set_fits, "the layout of CHARSET_INFO"},
 		{system_variable_fits, "the layout of sys_var"},
@@ -258,6 +281,7 @@ check_abi(void)
 		{alter_info_fits, "the layout of Alter_info"},
 		{inplace_info_fits, "the layout of Alter_inplace_info"},
 		{user_variable_fits, "the layout of user_var_entry"},
+		{index_fits, "the layout of dict_index_t"},
 	};
 	bool all_fit = true;
 

@@ -33,42 +33,36 @@ note_tool_comment(Text query)
 
 /* --- SHOW ------------------------------------------------------------------------------------ */
 
+static ProtocolCopy without_rows;
+static __thread bool is_discarding;
+
 static bool
-discard_row(void *protocol)
+end_row(void *protocol)
 {
-	(void) protocol;
-	return false;
+	return is_discarding ? false : protocol_end_row(protocol);
 }
 
 /* Not earlier, because each column's description is sent as a row too. */
 static bool
 begin_discarding(void *protocol)
 {
-	replace_in_copy(*(Method **) protocol, (Method) protocol_end_row, (Method) discard_row);
+	is_discarding = true;
 	return protocol_end_metadata(protocol);
 }
 
-/*
- * Without a binlog the statement returns its columns and no rows. So while it runs, the session's
- * protocol has its own copy of the virtual table.
- */
+bool
+show_no_rows(ShowExecution *execute, void *command, Session *session)
+{
+	is_discarding = false;
+	return execute_with_protocol(&without_rows, execute, command, session);
+}
+
 static bool
 execute_show(ShowExecution *execute, void *command, Session *session)
 {
 	if (is_binlog_enabled() || !sees_aurora(session))
 		return execute(command, session);
-
-	Method **protocol = session_protocol(session), *original = *protocol;
-	Method copy[VIRTUAL_TABLE_HEADER + PROTOCOL_METHODS], *methods = copy + VIRTUAL_TABLE_HEADER;
-
-	memcpy(copy, original - VIRTUAL_TABLE_HEADER, sizeof copy);
-	replace_in_copy(methods, (Method) protocol_end_metadata, (Method) begin_discarding);
-	*protocol = methods;
-
-	const bool has_failed = execute(command, session);
-
-	*protocol = original;
-	return has_failed;
+	return show_no_rows(execute, command, session);
 }
 
 static bool
@@ -98,7 +92,10 @@ init_binlog(void)
 {
 	if (!options.binlog_format || !options.gtid_mode || !options.enforce_gtid_consistency)
 		return false;
-	return replace_method(show_binlog_status_methods, (Method) show_binlog_status,
+	return wrap_protocol_method(&without_rows, (Method) protocol_end_row, (Method) end_row) &&
+		   wrap_protocol_method(&without_rows, (Method) protocol_end_metadata,
+								(Method) begin_discarding) &&
+		   replace_method(show_binlog_status_methods, (Method) show_binlog_status,
 						  (Method) execute_show_status) &&
 		   replace_method(show_binlog_events_methods, (Method) show_binlog_events,
 						  (Method) execute_show_events) &&

@@ -80,6 +80,12 @@ mark_row(const char *mark)
 	return log_savepoint(current_session(), mark) ? 0 : HA_ERR_RBR_LOGGING_FAILED;
 }
 
+static bool
+is_temporary(Handler *handler)
+{
+	return is_temporary_name(innobase_index(handler, CLUSTERED_INDEX)->table_name);
+}
+
 /* Only for a row that will be logged, because a statement's last event must carry its end. */
 static int
 end_row(Handler *handler, bool is_insert)
@@ -87,7 +93,7 @@ end_row(Handler *handler, bool is_insert)
 	Session *session = current_session();
 	const InnodbIndex *index = innobase_index(handler, CLUSTERED_INDEX);
 
-	if (options.reader || is_temporary_name(index->table_name))
+	if (options.reader || is_temporary(handler))
 		return 0;
 
 	const bool is_keyless_parent =
@@ -118,6 +124,8 @@ update_row(Handler *handler, const void *before, void *after)
 
 	if (error || (error = innobase_update_row(handler, before, after)))
 		return error;
+	if (!is_temporary(handler) && (error = separate_keyless_update(handler)))
+		return error;
 	return end_row(handler, false);
 }
 
@@ -147,9 +155,11 @@ write_partitioned_row(Handler *handler, const void *row)
 static int
 update_partitioned_row(Handler *handler, const void *before, void *after)
 {
-	const int error = begin_row();
+	int error = begin_row();
 
-	return error ? error : innopart_update_row(handler, before, after);
+	if (error || (error = innopart_update_row(handler, before, after)))
+		return error;
+	return separate_keyless_update(handler);
 }
 
 static int

@@ -137,12 +137,40 @@ upgrade_pending(Call *call, Arguments *arguments, char *short_result, unsigned l
 	return call->buffer;
 }
 
+static bool
+begin_keep_read_views(Call *call, Arguments *arguments, char *error)
+{
+	if (arguments->count != 2)
+	{
+		snprintf(error, FUNCTION_ERROR_BYTES, "it takes two LSNs");
+		return true;
+	}
+	arguments->types[0] = arguments->types[1] = INT_RESULT;
+	return begin_reserved(call, &(Arguments){0}, error);
+}
+
+/* It takes the arguments of keep_read_views. */
+static char *
+read_views(Call *call, Arguments *arguments, char *short_result, unsigned long *length,
+		   unsigned char *is_null, unsigned char *failed)
+{
+	const uint64_t *durable_lsn = arguments->values[0], *snapshot_lsn = arguments->values[1];
+
+	(void) short_result, (void) is_null;
+	if (!(*failed = !durable_lsn || !snapshot_lsn))
+		keep_read_views(*durable_lsn, *snapshot_lsn);
+	*length = 0;
+	return call->buffer;
+}
+
 bool
 register_functions(void)
 {
 	return !register_function("aurora_version", STRING_RESULT, version, begin_version, end) &&
 		   !register_function("aurora_release_memory", STRING_RESULT, release_memory,
 							  begin_reserved, end) &&
+		   !register_function("aurora_keep_read_views", STRING_RESULT, read_views,
+							  begin_keep_read_views, end) &&
 		   !register_function("aurora_upgrade_pending", STRING_RESULT, upgrade_pending,
 							  begin_reserved, end) &&
 		   !register_function("aurora_replica_status_json", STRING_RESULT, status, begin_status,
@@ -160,6 +188,7 @@ unregister_functions(void)
 	unregister_function("aurora_version", &was_present);
 	unregister_function("aurora_release_memory", &was_present);
 	unregister_function("aurora_replica_status_json", &was_present);
+	unregister_function("aurora_keep_read_views", &was_present);
 	unregister_function("aurora_upgrade_pending", &was_present);
 	unregister_function("aurora_topology_json", &was_present);
 	unregister_function("aurora_global_db_status_json", &was_present);

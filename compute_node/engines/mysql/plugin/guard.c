@@ -179,6 +179,20 @@ refuse_at_reader(Lexer lexer)
 	return options.reader;
 }
 
+/* The server does not refuse it while an applier builds one (replayed_definitions.c). */
+static bool
+refuse_histogram_at_reader(Lexer lexer)
+{
+	for (Token token; options.reader && (token = next_token(&lexer)).kind;)
+		if (is_keyword(token, "update drop")) /* both are reserved */
+		{
+			raise_error(ER_OPTION_PREVENTS_STATEMENT,
+						"A reader is read-only: change histograms at the writer", 0);
+			return true;
+		}
+	return false;
+}
+
 /* The global read lock. One that names its tables has another word before WITH. */
 static bool
 refuse_read_lock(Lexer lexer)
@@ -247,6 +261,7 @@ static const struct
 	{"xa_start", refuse_at_reader},
 	{"xa_commit", refuse_at_reader},
 	{"xa_rollback", refuse_at_reader},
+	{"analyze", refuse_histogram_at_reader},
 	{"create_user", refuse_applier},
 	{"create_role", refuse_applier},
 	{"rename_user", refuse_applier},

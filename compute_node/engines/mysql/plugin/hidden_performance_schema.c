@@ -4,7 +4,7 @@
  * A small one always runs, for Boreal's accounts (server/performance_schema.py). To clients its
  * tables behave as in a server without it: they have no rows, except the few that MySQL marks as
  * perpetual, such as global_variables. The handler of each other table gets a copy of the virtual
- * table when it is opened.
+ * table when it is opened. On a reader the tables of replication never have rows.
  *
  * If it is on, clients can change its setup. A reader then keeps recording metadata locks, from
  * which replication/conflicts.py learns the sessions that block the applier.
@@ -63,12 +63,20 @@ has_rows_while_off(const char *table)
 	return share && share->is_perpetual && strcmp(table, "variables_by_thread") != 0;
 }
 
+static bool
+has_rows(const char *table)
+{
+	if (options.reader && strncmp(table, "replication_", strlen("replication_")) == 0)
+		return false;
+	return options.performance_schema || has_rows_while_off(table);
+}
+
 static int
 open_table(Handler *handler, const char *path, int mode, unsigned flags, const void *definition)
 {
 	const char *slash = strrchr(path, '/');
 
-	if (!has_rows_while_off(slash ? slash + 1 : path))
+	if (!has_rows(slash ? slash + 1 : path))
 		*(Method **) handler = hiding_methods + VIRTUAL_TABLE_HEADER;
 	return perfschema_open(handler, path, mode, flags, definition);
 }
@@ -121,7 +129,7 @@ bool
 init_hidden_performance_schema(void)
 {
 	if ((!options.reader || keep_recording_locks()) &&
-		(options.performance_schema || hide_tables()))
+		((options.performance_schema && !options.reader) || hide_tables()))
 		return true;
 	fprintf(stderr, "Boreal's plugin cannot adapt the Performance Schema of this build of MySQL. "
 					"Use the bundled MySQL\n");

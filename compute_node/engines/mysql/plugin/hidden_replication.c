@@ -70,6 +70,23 @@ show_no_channel(void *statement, Session *session)
 }
 
 static bool
+show_no_relay_log(void *statement, Session *session)
+{
+	if (options.reader && is_client(session))
+		return show_no_rows(show_relaylog_events, statement, session);
+	return show_relaylog_events(statement, session);
+}
+
+/* Otherwise a reader's Com_insert and the like, and so its metrics, count the writer's statements.
+ */
+static void
+add_status_unless_applier(void *visitor, Session *listed)
+{
+	if (!options.reader || !is_replication_applier(listed))
+		add_session_status(visitor, listed);
+}
+
+static bool
 wrap_visitor(Method *methods, VisitSession **original, VisitSession *wrapper)
 {
 	*original = (VisitSession *) methods[VISIT_SESSION_SLOT];
@@ -81,6 +98,10 @@ init_hidden_replication(void)
 {
 	if (wrap_visitor(list_process_methods, &list_process, list_unless_hidden) &&
 		wrap_visitor(fill_process_methods, &fill_process, fill_unless_hidden) &&
+		replace_method(status_visitor_methods, (Method) add_session_status,
+					   (Method) add_status_unless_applier) &&
+		replace_method(show_relaylog_events_methods, (Method) show_relaylog_events,
+					   (Method) show_no_relay_log) &&
 		replace_method(show_replica_status_methods, (Method) show_replica_status,
 					   (Method) show_no_channel))
 		return true;

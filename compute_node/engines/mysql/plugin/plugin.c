@@ -10,13 +10,16 @@
  *	version_3_statements.c	translates 8.0's statements, and refuses those that 8.4 added
  *	guard.c				refuses what the volume cannot store, and what no privilege prevents
  *	binlog.c			hides the binlog until binlog_format is set
- *	session_binlog_format.c	accepts a session's binlog_format, and keeps logging rows
+ *	session_binlog_format.c	refuses a session's binlog_format that asks for statements
  *	hidden_performance_schema.c	hides the Performance Schema until it is turned on
  *	shown_variables.c	the values of those two features' variables, and of the read-only flags
  *	shown_grants.c		SHOW GRANTS prints only what GRANT accepts
  *	privileges.c		MySQL 8.0's SET_USER_ID
  *	replay.c			an applier replays only what its agent allows, under the source's settings
  *	cascades.c			an applier's foreign keys change the rows that the writer's did
+ *	keyless_rows.c		an applier finds the rows of a table without a primary key
+ *	replayed_definitions.c	a reader has the writer's scheduled events and histograms
+ *	read_views.c		the readers' snapshots hold back the writer's purge
  *	table_cache.c		caches no table that was opened under a session's own settings
  *	agent.c				asks the agent
  *	faults.c			ALTER SYSTEM CRASH and ALTER SYSTEM SIMULATE
@@ -27,6 +30,7 @@
  *	snapshot_reads.c	a reader's sessions take no row locks, and see only what is committed
  *	write_counters.c	counts the clients' commits, refused writes and reads
  *	virtual_table.c		wraps methods of the server's classes for other files
+ *	protocol_copy.c		wraps methods of a session's protocol for one statement
  *	session_variables.c	Aurora's session variables
  *	aurora_reader.c		a reader's errors and temporary tables
  *	hidden_replication.c	hides that readers replicate the binlog
@@ -153,7 +157,8 @@ init(void *plugin)
 			 init_snapshot_reads() && show_role_as_innodb_read_only() && init_session_report() &&
 			 init_write_counters() && init_like_aurora() && init_hidden_replication() &&
 			 init_binlog() && init_session_binlog_format() && init_hidden_performance_schema() &&
-			 init_shown_grants() && init_cascades() && register_functions());
+			 init_shown_grants() && init_cascades() && init_keyless_rows() &&
+			 init_replayed_definitions() && register_functions());
 }
 
 static int
@@ -201,6 +206,8 @@ notify(Session *session, int event_class, const void *event)
 	}
 	if (event_class == EVENT_QUERY)
 	{
+		note_row_statement(session, event);
+		note_definition(session, event);
 		if (((const QueryEvent *) event)->kind & QUERY_END)
 		{
 			release_purge(session);

@@ -38,6 +38,13 @@ typedef struct Budget
 	int64_t throttled_ns; /* the time that sessions have slept, summed */
 } Budget;
 
+/* The virtual tables of both protocols, with some methods wrapped. It must be static. */
+typedef struct ProtocolCopy
+{
+	Method text[VIRTUAL_TABLE_HEADER + PROTOCOL_METHODS];
+	Method binary[VIRTUAL_TABLE_HEADER + PROTOCOL_METHODS];
+} ProtocolCopy;
+
 enum { FAULT_STATEMENT_BYTES = 1024 };
 
 extern Options options;
@@ -54,8 +61,9 @@ bool check_abi(void); /* false if the server differs from server.h; it logs in w
 size_t bytes_of_symbol(const void *start); /* of one that the server exports; else 0 */
 bool make_writable(void *pointer); /* one in the server's constant data; false if it cannot */
 size_t find_method(const Method *methods, Method); /* its slot; 0 if it has none */
-bool replace_method(Method *methods, Method original, Method wrapper); /* false if it cannot */
-void replace_in_copy(Method *protocol_methods, Method original, Method replacement);
+bool replace_method(Method *methods, Method original, Method wrapper);		/* false if it cannot */
+bool wrap_protocol_method(ProtocolCopy *, Method original, Method wrapper); /* likewise */
+bool execute_with_protocol(const ProtocolCopy *, ShowExecution *, void *command, Session *);
 bool init_like_aurora(void);
 bool is_version_3(void); /* of Aurora MySQL, in either mode */
 /*
@@ -74,6 +82,13 @@ void hide_replication(Session *, const CommandEvent *);
 bool init_purge(void);
 bool hold_purge(Session *, const QueryEvent *); /* false if the statement must fail */
 void release_purge(Session *);
+/* `snapshot_lsn` is that of the readers' oldest snapshot, or 0 without readers. */
+void keep_read_views(uint64_t durable_lsn, uint64_t snapshot_lsn);
+bool init_replayed_definitions(void);
+void note_definition(Session *, const QueryEvent *);
+bool init_keyless_rows(void);
+void note_row_statement(Session *, const QueryEvent *);
+int separate_keyless_update(Handler *); /* just before its row is logged; a handler's error */
 bool init_replay(void);
 bool prepare_replay(Session *, const QueryEvent *); /* false if the statement must fail */
 bool prepare_change(Session *, const TableEvent *); /* likewise */
@@ -125,6 +140,7 @@ bool is_binlog_enabled(void); /* whether this instance would have a binlog on Au
 bool sees_aurora(Session *);  /* and not the real binlog, grants and so on; NULL is allowed */
 void note_tool_comment(Text query);
 bool refuse_binlog_dump(Session *, const CommandEvent *);
+bool show_no_rows(ShowExecution *, void *command, Session *); /* but its columns */
 bool refuse_show_binlogs(Lexer);
 bool refuse_trigger(Lexer);
 bool refuse_function(Lexer);

@@ -204,7 +204,7 @@ typedef struct AuthenticationDescriptor
 
 /* --- loadable functions ---------------------------------------------------------------------- */
 
-enum { STRING_RESULT = 0, FUNCTION_ERROR_BYTES = 512 };
+enum { STRING_RESULT = 0, INT_RESULT = 2, FUNCTION_ERROR_BYTES = 512 };
 
 typedef struct Call
 {
@@ -217,6 +217,8 @@ typedef struct Call
 typedef struct Arguments
 {
 	unsigned count;
+	int *types;
+	void **values; /* NULL for SQL's NULL */
 } Arguments;
 
 typedef char *StringFunction(Call *, Arguments *, char *short_result, unsigned long *length,
@@ -440,7 +442,10 @@ typedef struct InnodbIndex /* dict_index_t */
 	void *heap;
 	const char *name, *table_name;
 	void *table;
+	unsigned space, page, merge_threshold : 6, type : 10;
 } InnodbIndex;
+
+enum { DICT_UNIQUE = 2 };
 
 enum { HA_ERR_RBR_LOGGING_FAILED = 161, CLUSTERED_INDEX = 64 /* MAX_KEY */ };
 #define GENERATED_CLUSTERED_INDEX "GEN_CLUST_INDEX" /* of a table without a primary key */
@@ -451,8 +456,14 @@ typedef int RowUpdate(Handler *, const void *before, void *after);
 RowChange innobase_write_row __asm__("_ZN11ha_innobase9write_rowEPh");
 RowUpdate innobase_update_row __asm__("_ZN11ha_innobase10update_rowEPKhPh");
 RowChange innobase_delete_row __asm__("_ZN11ha_innobase10delete_rowEPKh");
-InnodbIndex *innobase_index(Handler *,
-							unsigned number) __asm__("_ZN11ha_innobase18innobase_get_indexEj");
+
+typedef InnodbIndex *IndexLookup(Handler *, unsigned number);
+
+IndexLookup innobase_index __asm__("_ZN11ha_innobase18innobase_get_indexEj");
+
+enum { HA_READ_NEXT = 1, HA_KEY_SCAN_NOT_ROR = 128 };
+unsigned long innobase_index_flags(const Handler *, unsigned number, unsigned part,
+								   bool all_parts) __asm__("_ZNK11ha_innobase11index_flagsEjjb");
 bool is_referenced(const void *table) __asm__(
 	"_Z39dict_table_is_referenced_by_foreign_keyPK12dict_table_t");
 
@@ -465,6 +476,10 @@ void **innodb_transaction(Session *) __asm__("_Z10thd_to_trxP3THD");
 void *refresh_innodb_transaction(Session *) __asm__("_Z16check_trx_existsP3THD");
 /* The result is a plain struct of this one member, which both processors return as an integer. */
 uint64_t undo_number(void *transaction) __asm__("_Z15trx_savept_takeP5trx_t");
+
+void *allocate_transaction(void) __asm__("_Z22trx_allocate_for_mysqlv");
+void *assign_read_view(void *transaction) __asm__("_Z20trx_assign_read_viewP5trx_t");
+void free_transaction(void *) __asm__("_Z18trx_free_for_mysqlP5trx_t"); /* with its read view */
 
 /* --- in-place ALTER TABLE -------------------------------------------------------------------- */
 
@@ -557,6 +572,17 @@ enum { VISIT_SESSION_SLOT = 4 };
 extern Method list_process_methods[] __asm__("_ZTV17List_process_list"); /* SHOW PROCESSLIST */
 extern Method fill_process_methods[] __asm__("_ZTV17Fill_process_list"); /* information_schema */
 
+/* It sums the sessions' status variables for SHOW GLOBAL STATUS. */
+extern Method status_visitor_methods[] __asm__("_ZTV29PFS_connection_status_visitor");
+VisitSession add_session_status __asm__("_ZN29PFS_connection_status_visitor9visit_THDEP3THD");
+
+/* dd::Event::set_event_status, which has no exported symbol, in the table of that base class. */
+typedef void SetEventStatus(void *event, int status);
+enum { SET_EVENT_STATUS_SLOT = 144, EVENT_METHODS = 169 };
+enum { EVENT_ENABLED = 1, EVENT_DISABLED = 2, EVENT_REPLICA_SIDE_DISABLED = 3 };
+
+extern Method event_methods[] __asm__("_ZTVN2dd10Event_implE");
+
 extern Method show_replica_status_methods[] __asm__("_ZTV27Sql_cmd_show_replica_status");
 bool
 show_replica_status(void *statement,
@@ -580,6 +606,9 @@ extern Method show_binlog_events_methods[] __asm__("_ZTV26Sql_cmd_show_binlog_ev
 ShowExecution
 	show_binlog_status __asm__("_ZN30Sql_cmd_show_binary_log_status13execute_innerEP3THD");
 ShowExecution show_binlog_events __asm__("_ZN26Sql_cmd_show_binlog_events13execute_innerEP3THD");
+extern Method show_relaylog_events_methods[] __asm__("_ZTV28Sql_cmd_show_relaylog_events");
+ShowExecution
+	show_relaylog_events __asm__("_ZN28Sql_cmd_show_relaylog_events13execute_innerEP3THD");
 bool protocol_end_metadata(void *protocol) __asm__("_ZN16Protocol_classic19end_result_metadataEv");
 bool protocol_end_row(void *protocol) __asm__("_ZN16Protocol_classic7end_rowEv");
 

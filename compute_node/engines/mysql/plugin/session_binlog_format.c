@@ -1,8 +1,10 @@
 /*
- * Lets the master user set its session's binlog_format, as Aurora does.
+ * Lets the master user set its session's binlog_format to ROW, as Aurora does, and refuses the
+ * rest.
  *
- * Only the value that the session sees changes. The server's own is ROW again before the SET ends,
- * because readers, green clusters and integrations would get other rows from statements.
+ * Readers, green clusters and integrations would get other rows from statements. Logging rows in
+ * their place would mislead the session: pt-table-checksum would find no difference on any replica.
+ * A session may return to the cluster's MIXED, which promises no statements and gives rows.
  */
 #include "plugin.h"
 
@@ -59,14 +61,22 @@ keep_row_format(SystemVariable *variable, Session *session, int scope)
 {
 	unsigned long *format = session_value(variable, session);
 
-	if (scope == SESSION_SCOPE && is_client(session))
+	if (scope != SESSION_SCOPE || !is_client(session))
+		return server_update(variable, session, scope);
+
+	const char *asked = formats[*format];
+
+	*format = BINLOG_FORMAT_ROW;
+	if (strcmp(asked, "ROW") != 0 && strcmp(asked, options.binlog_format) != 0)
 	{
-		chosen = formats[*format];
-		if (*format != BINLOG_FORMAT_ROW && is_binlog_enabled())
-			push_warning(session, SEVERITY_WARNING, ER_NOT_SUPPORTED_YET,
-						 "Boreal's binlog has this session's changes as rows, not as statements");
-		*format = BINLOG_FORMAT_ROW;
+		raise_error(ER_NOT_SUPPORTED_YET,
+					"Boreal does not support binlog_format=%s: it logs only rows, so no replica "
+					"would run this session's statements. Use ROW. To compare a reader with the "
+					"writer, use CHECKSUM TABLE on each",
+					0, asked);
+		return true;
 	}
+	chosen = asked;
 	return server_update(variable, session, scope);
 }
 

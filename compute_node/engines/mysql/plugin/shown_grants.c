@@ -12,9 +12,8 @@
 /* The first words of SCHEMA_CHANGES in boreal/engines/mysql/privileges.py. */
 #define SCHEMA_CHANGES "alter create delete drop event index insert references trigger update"
 
-static size_t store_slot;
-static __thread Method *original; /* the virtual table of the session's protocol */
-static __thread bool is_omitted;  /* the present row */
+static ProtocolCopy editing;
+static __thread bool is_omitted; /* the present row */
 
 static bool
 is_on_system_schema(Lexer lexer)
@@ -69,7 +68,6 @@ static bool
 store_line(void *protocol, const char *line, size_t length, const void *character_set)
 {
 	Session *session = current_session();
-	StoreString *store = (StoreString *) original[store_slot];
 	const Lexer start = open_lexer(session, (Text){line, length});
 	Lexer rest = start;
 	const bool is_revoke = accept_keyword(&rest, "revoke");
@@ -80,13 +78,13 @@ store_line(void *protocol, const char *line, size_t length, const void *characte
 
 	is_omitted = false;
 	if (!needs_edit)
-		return store(protocol, line, length, character_set);
+		return protocol_store_string(protocol, line, length, character_set);
 	/* The line only gets shorter, since each kind keeps the server's separator. */
 	if (!(end = edited = statement_malloc(session, length)))
 		return true;
 	is_omitted = is_revoke ? !append_without(&end, start, SCHEMA_CHANGES, ", ")
 						   : !append_without(&end, start, ADDED_PRIVILEGES, ",");
-	return store(protocol, edited, end - edited, character_set);
+	return protocol_store_string(protocol, edited, end - edited, character_set);
 }
 
 static bool
@@ -100,30 +98,15 @@ execute_show_grants(void *command, Session *session)
 {
 	if (!sees_aurora(session))
 		return show_grants(command, session);
-
-	Method **protocol = session_protocol(session);
-	Method copy[VIRTUAL_TABLE_HEADER + PROTOCOL_METHODS], *methods = copy + VIRTUAL_TABLE_HEADER;
-
-	original = *protocol;
 	is_omitted = false;
-	memcpy(copy, original - VIRTUAL_TABLE_HEADER, sizeof copy);
-	methods[store_slot] = (Method) store_line;
-	replace_in_copy(methods, (Method) protocol_end_row, (Method) end_row);
-	*protocol = methods;
-
-	const bool has_failed = show_grants(command, session);
-
-	*protocol = original;
-	return has_failed;
+	return execute_with_protocol(&editing, show_grants, command, session);
 }
 
 bool
 init_shown_grants(void)
 {
-	const size_t slot = find_method(text_protocol_methods, (Method) protocol_store_string);
-
-	store_slot = slot - VIRTUAL_TABLE_HEADER;
-	if (slot &&
+	if (wrap_protocol_method(&editing, (Method) protocol_store_string, (Method) store_line) &&
+		wrap_protocol_method(&editing, (Method) protocol_end_row, (Method) end_row) &&
 		replace_method(show_grants_methods, (Method) show_grants, (Method) execute_show_grants))
 		return true;
 	fprintf(stderr, "Boreal's plugin cannot adapt SHOW GRANTS in this build of MySQL. Use the "

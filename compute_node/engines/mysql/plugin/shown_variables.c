@@ -1,6 +1,6 @@
 /*
  * Shows clients Aurora's values of the binlog's variables, performance_schema and the read-only
- * flags.
+ * flags. A reader also shows the writer's durability, where it has its own for replication.
  *
  * @@name, SHOW VARIABLES and the Performance Schema all get a value from two virtual methods of
  * sys_var. Each variable here gets a copy of its class's virtual table, in which those are wrapped.
@@ -93,6 +93,14 @@ read_only(void)
 }
 
 static const void *
+one(void)
+{
+	static const unsigned long value = 1; /* read as a long, an int or a bool */
+
+	return &value;
+}
+
+static const void *
 performance_schema(void)
 {
 	return &options.performance_schema;
@@ -102,6 +110,9 @@ static ShownVariable variables[] = {
 	{.name = "performance_schema", .applies = sees_aurora, .value = performance_schema},
 	{.name = "read_only", .applies = is_client_of_reader, .value = read_only},
 	{.name = "super_read_only", .applies = is_client_of_reader, .value = super_read_only},
+	{.name = "innodb_flush_log_at_trx_commit", .applies = is_client_of_reader, .value = one},
+	{.name = "sync_binlog", .applies = is_client_of_reader, .value = one},
+	{.name = "log_replica_updates", .applies = is_client_of_reader, .value = one},
 	{.name = "log_bin", .applies = sees_aurora, .value = log_bin},
 	{.name = "log_bin_basename", .applies = sees_aurora, .value = file_name},
 	{.name = "log_bin_index", .applies = sees_aurora, .value = file_name},

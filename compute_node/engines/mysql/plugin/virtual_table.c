@@ -70,12 +70,3 @@ replace_method(Method *methods, Method original, Method wrapper)
 	methods[slot] = wrapper;
 	return true;
 }
-
-/* For a copy of a protocol's virtual table, without its header. */
-void
-replace_in_copy(Method *methods, Method original, Method replacement)
-{
-	for (int slot = 0; slot < PROTOCOL_METHODS; slot++)
-		if (methods[slot] == original)
-			methods[slot] = replacement;
-}

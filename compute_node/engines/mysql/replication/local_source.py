@@ -58,6 +58,10 @@ class WalReceiver(Receiver, Protocol):
     def lag_us(self) -> int:
         """How long ago the reader learned of the oldest durable LSN that it has not replayed."""
 
+    @property
+    def oldest_snapshot(self) -> Lsn:
+        """The LSN up to which every session's snapshot has all commits."""
+
     def learned(self, durable: Lsn) -> None:
         """Take note of a durable LSN. Its GTID set follows in a call of `marked`."""
 
@@ -162,8 +166,12 @@ class _Feed:
 
     def _progress(self) -> Progress:
         # The server's own read point is pinned, so it need not hold back the GC horizon.
-        replayed, lag_us = self._receiver.replayed, self._receiver.lag_us
-        return Progress(replay=replayed, gc_horizon=self._sent.lsn, oldest_xmin=0, lag_us=lag_us)
+        return Progress(
+            replay=self._receiver.replayed,
+            gc_horizon=self._sent.lsn,
+            oldest_xmin=self._receiver.oldest_snapshot,
+            lag_us=self._receiver.lag_us,
+        )
 
     async def run(self) -> None:
         """Send the binlog until the server closes the connection."""

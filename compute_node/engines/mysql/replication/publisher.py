@@ -16,6 +16,7 @@ from typing import Final, NoReturn
 
 import pymysql
 
+from boreal.concurrency.tasks import task_group
 from boreal.errors import MalformedRequest, NotNow, NotWriter, UnknownVolume
 from boreal.names import MAX_INSTANCES
 from boreal.observability import logs
@@ -28,6 +29,7 @@ from boreal.rpc.generated.compute_pb2 import (
 from boreal.types import Lsn, VolumeId
 from compute_node.config import ComputeConfig
 from compute_node.engines.injected_faults import BlockedReader
+from compute_node.engines.mysql.replication.purge_hold import hold_purge
 from compute_node.engines.mysql.server.accounts import REPLICATION
 from compute_node.engines.mysql.server.password_rules import set_password
 from compute_node.engines.mysql.server.server import Mysqld
@@ -84,6 +86,8 @@ class Publisher:
         self._streams: list[_Stream] = []
         self._mark_due = asyncio.Event()
         self._blocked = BlockedReader()
+        self._regions: dict[str, tuple[Lsn, float]] = {}
+        """The oldest snapshot of each secondary region's readers, and when it was reported."""
 
     def block(self, reader: str, share: float, seconds: float) -> None:
         """Suspend the replication of `reader` ("": all) for `share` of the time."""
@@ -96,6 +100,17 @@ class Publisher:
         if self._streams:
             self._mark_due.set()
 
+    def record_snapshot(self, region: str, lsn: int) -> None:
+        """Record the LSN of the oldest snapshot in a secondary region; 0 if it has no readers."""
+        self._regions[region] = Lsn(lsn), time.monotonic()
+
+    def oldest_snapshot(self) -> Lsn:
+        """The LSN of the oldest snapshot of any reader that is not silent; 0 without one."""
+        since = time.monotonic() - _SILENT_S
+        remote = (lsn for lsn, reported_at in self._regions.values() if reported_at >= since)
+        local = (Lsn(stream.report.oldest_xmin) for stream in self._streams)
+        return min(filter(None, (*local, *remote)), default=Lsn(0))
+
     @property
     def followers(self) -> list[FollowerStatus]:
         """The connected readers, by name."""
@@ -105,7 +120,7 @@ class Publisher:
                 instance=name,
                 sent_lsn=stream.sent,
                 replay_lsn=stream.report.replay_lsn,
-                floor_lsn=stream.report.floor_lsn,
+                floor_lsn=stream.report.oldest_xmin,  # shown as OLDEST_READ_VIEW_LSN
                 lag_us=stream.report.lag_us,
             )
             for name, stream in sorted(newest.items())
@@ -130,12 +145,18 @@ class Publisher:
         self._source = BinlogSource(port=self._config.postgres_port, password=password)
 
     async def run(self, mysqld: Mysqld) -> NoReturn:
-        """Publish the GTID set of the VDL to the readers as it advances, until cancelled."""
+        """Publish the GTID set of the VDL to the readers as it advances, until cancelled.
+
+        Meanwhile their snapshots hold back the purge.
+        """
         try:
             while True:
                 try:
                     with mysqld.own_session() as session:
-                        await self._publish(session)
+                        async with task_group() as tasks:
+                            hold = hold_purge(session, lambda: self._vdl, self.oldest_snapshot)
+                            tasks.spawn(hold, "purge hold")
+                            await self._publish(session)
                 except pymysql.Error as error:
                     _log.warning("cannot serve readers for now", reason=str(error))
                     await asyncio.sleep(_RETRY_S)

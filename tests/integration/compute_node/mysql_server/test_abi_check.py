@@ -25,6 +25,7 @@ DIFFERENCES = {
     "the virtual tables of Protocol_classic": ("_ZTV15Protocol_binary", 51 * 8),
     "the virtual table of sys_var": ("_ZTV7sys_var", 43 * 8),
     "the virtual tables of Do_THD_Impl": ("_ZTV17Fill_process_list", 6 * 8),
+    "the virtual table of dd::Event_impl": ("_ZTVN2dd10Event_implE", 170 * 8),
     "InnoDB's page size": ("srv_page_size", "table_cache_instances"),
     "the layout of CHARSET_INFO": ("my_charset_utf8mb4_bin", "my_charset_bin"),
     "the layout of sys_var": (
@@ -53,6 +54,7 @@ DIFFERENCES = {
         "_ZN14user_var_entry5storeEPKvm11Item_resultPK12CHARSET_INFO10Derivationb",
         HARMLESS,
     ),
+    "the layout of dict_index_t": ("_Z21dict_mem_index_createPKcS0_mmm", HARMLESS),
 }
 """For each refusal: a symbol, and its new size or the symbol whose address it gets."""
 

@@ -183,16 +183,17 @@ class TestWithRowFormat:
         locks = "performance_schema.metadata_locks where object_name = 't'"
         assert run(master, f"select @@performance_schema, count(*) from {locks}") == [(1, 1)]
 
-    def test_a_sessions_format_is_shown_and_rows_are_logged(self, server, master):
+    def test_a_session_can_ask_only_for_rows(self, server, master):
         question = "select @@binlog_format, @@global.binlog_format"
         run(master, "create table t (a text)", "create procedure p() set binlog_format = mixed")
         ((file, position, *_),) = run(master, "show master status")
         assert file.startswith("mysql-bin-changelog.")
-        for change, shown in (("set binlog_format = 1", "STATEMENT"), ("call p()", "MIXED")):
-            assert run(master, change, "insert t values (uuid()), ('a')", question) == [
-                (shown, "ROW")
-            ]
+        # The first is pt-table-checksum's.
+        for change in ("/*!50108 SET @@binlog_format := 'STATEMENT'*/", "call p()"):
+            assert _error(master, change) == 1235
+            assert run(master, "insert t values (uuid()), ('a')", question) == [("ROW", "ROW")]
             run(master, "delete from t")
+        run(master, "set binlog_format = row", "set binlog_format = default")
         events = run(master, f"show binlog events in '{file}' from {position}")
         assert [each[2] for each in events if "_rows" in each[2]] == [
             "Write_rows",
@@ -200,9 +201,7 @@ class TestWithRowFormat:
         ] * 2
         run(master, "begin", "table t")
         assert _error(master, "set binlog_format = row") == 1679
-        master._execute_command(_COM_RESET_CONNECTION, b"")
-        master._read_ok_packet()
-        assert run(master, question) == [("ROW", "ROW")]
+        run(master, "rollback")
 
         run(master, "create user plain identified by 'pw'")
         with server.connect("plain", "pw") as plain:
@@ -251,6 +250,13 @@ def test_mixed_format_is_shown_and_serves_no_client(server):
         assert run(master, question) == [("MIXED", "MIXED", 1)]
         with pytest.raises(pymysql.Error, match="Set binlog_format to ROW"):
             _dump(server, by_gtids=True)
+        assert _error(master, "set binlog_format = statement") == 1235
+        assert run(master, "set binlog_format = mixed", "set binlog_format = row", question) == [
+            ("ROW", "MIXED", 1)
+        ]
+        master._execute_command(_COM_RESET_CONNECTION, b"")
+        master._read_ok_packet()
+        assert run(master, question) == [("MIXED", "MIXED", 1)]
 
 
 def test_a_reader_has_no_binlog(server):
