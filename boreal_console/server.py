@@ -72,7 +72,7 @@ async def serve(
             access_log=False,  # it would have the login links
             proxy_headers=False,
             server_header=False,
-            ws="wsproto",
+            ws="websockets-sansio",
             timeout_graceful_shutdown=_SHUTDOWN_S,
         )
         if not is_loopback(host):

@@ -259,6 +259,7 @@ async def test_the_editor_keeps_its_text_and_database_but_no_password(page):
     await visit(page, "/sql")
     for label, value in (entered | {"Password": ""}).items():
         await expect(page.get_by_label(label, exact=True)).to_have_value(value)
+    await check_that_early_typing_stays_as_it_is(page, entered["SQL"])
 
 
 @pytest.fixture
@@ -314,7 +315,8 @@ async def test_run_sends_the_shown_text_once_and_its_outcome_is_kept(page, runs)
     await expect(results).to_contain_text("INSERT 0 1COMMIT")
 
 
-async def test_text_that_is_typed_before_the_draft_arrives_stays_as_it_is(page):
+async def check_that_early_typing_stays_as_it_is(page, draft):
+    """Reload the editor, and type before and after its `draft` arrives."""
     editor, held, connected = page.get_by_label("SQL", exact=True), [], asyncio.Event()
 
     def delay(socket):
@@ -328,12 +330,12 @@ async def test_text_that_is_typed_before_the_draft_arrives_stays_as_it_is(page):
         )
         sockets.append(socket)
 
-    await visit(page, "/sql")
-    await expect(await run_sql(page, "select 'draft'")).to_contain_text("1 row")
     sockets = []
     await page.route_web_socket(re.compile("socket.io"), delay)
     await page.reload()
-    await asyncio.to_thread(until, lambda: "draft" in str(held), "the draft")
+    await asyncio.to_thread(
+        until, lambda: any("dispatchEvent" in x and draft in x for x in held), "the draft"
+    )
     await editor.press_sequentially("sel")
     for text in held:
         sockets[0].send(text)
@@ -361,6 +363,7 @@ async def test_a_small_window_shows_everything_and_back_keeps_the_theme(page):
     await expect(page.locator("body")).to_have_class(re.compile("body--light"))
 
 
+@pytest.mark.long
 async def test_an_alarm_is_not_replaced_and_outlasts_its_cluster(page, account):
     cloudwatch, dialog = account.client("cloudwatch"), page.get_by_role("dialog")
     await visit(page, "/metrics")

@@ -5,6 +5,7 @@ Method: values in, values out.
 
 from __future__ import annotations
 
+import asyncio
 import json
 import shlex
 import sys
@@ -290,6 +291,45 @@ def test_an_alarm_s_dialog_says_which_value_counts(metric, statistic, word):
 
 def test_the_page_of_all_events_has_old_ones():
     assert "long ago" in texts(logs.events_card([Event(unix_ms=1, message="long ago")], ""))
+
+
+async def test_of_two_alarms_with_one_name_only_the_first_is_created():
+    stored = []
+
+    def call(_, operation, **given):
+        if operation == "put_metric_alarm":
+            stored.append(given)
+        return {"MetricAlarms": list(stored)}
+
+    fleet, action = remote_fleet(), alarms._create("main", ["m"], set())
+    fleet._aws = SimpleNamespace(call=call)
+    given = {"name": "a", "metric": "m", "operator": "LessThanThreshold"}
+    runs = (action.command(given | {"threshold": each}).run(fleet) for each in "12")
+    _, refusal = await asyncio.gather(*runs, return_exceptions=True)
+    assert ([each["Threshold"] for each in stored], type(refusal)) == ([1], BadUsage)
+
+
+def test_the_alarms_of_a_deleted_cluster_are_listed():
+    def alarm(cluster):
+        dimensions = [{"Name": "DBClusterIdentifier", "Value": cluster}]
+        condition = {"ComparisonOperator": "LessThanThreshold", "EvaluationPeriods": 1}
+        return {
+            "AlarmName": f"of {cluster}",
+            "StateValue": "OK",
+            "Dimensions": dimensions,
+        } | condition
+
+    answer = {
+        "MetricAlarms": [alarm(each) for each in ("main", "shop", "gone")],
+        "DBClusters": [
+            {"DBClusterIdentifier": x, "DBClusterMembers": []} for x in ("main", "shop")
+        ],
+        "DBInstances": [],
+    }
+    client = SimpleNamespace(call=lambda *_, **__: answer, every_page=lambda *_: answer)
+    cards = alarms.listing("main", alarms.fetch(client, "main"), ["m"])
+    listed = [[text for text in texts(each) if text.startswith("of ")] for each in cards]
+    assert listed == [["of main"], ["of gone"]]
 
 
 def test_a_switch_of_the_storage_type_names_its_limit():
