@@ -37,7 +37,7 @@ def release_for_start(data_dir: Path) -> None:
 
 
 class DiskMonitor:
-    """Keeps `Volumes.disk_full` current, and owns the reserve file."""
+    """Keeps `Volumes.disk_full` current, reopens volumes, and owns the reserve file."""
 
     def __init__(self, data_dir: Path, volumes: Volumes, on_change: Callable[[], None]) -> None:
         """Set up the monitor. `on_change` is called when the disk becomes full, or ceases to be."""
@@ -55,6 +55,7 @@ class DiskMonitor:
                 if space.free_bytes < _NEARLY_FULL_HEADROOMS * space.headroom_bytes:
                     pause_s = _NEARLY_FULL_S
                 self._publish(space)
+                self._volumes.reopen_due()
                 await self._resize_reserve(space)
             await asyncio.sleep(until_beat_s(pause_s))
 

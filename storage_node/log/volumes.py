@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import shutil
+import time
 import uuid
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
@@ -34,6 +35,7 @@ from storage_node.log.state_file import VolumeMetadata
 _WITH = {True: "with its pages", False: "without pages"}
 
 _IDLE_AFTER_S = 60.0
+_FIRST_RETRY_S, _LAST_RETRY_S = 0.5, 60.0
 
 _log = logs.Log()
 
@@ -42,7 +44,7 @@ class Volumes:
     """All volume copies (segments) on this node, which are opened at startup.
 
     A volume that does not open is listed in `broken` and refused with that error; the others are
-    served.
+    served. If the disk caused the error, `reopen_due` tries again.
     """
 
     def __init__(self, config: StorageConfig) -> None:
@@ -50,6 +52,8 @@ class Volumes:
         self._segments: dict[str, Segment] = {}
         self._active: set[VolumeId] = set()
         self.broken: dict[str, BorealError] = {}
+        self._retries: dict[VolumeId, tuple[float, float]] = {}
+        """The broken volumes that may open later, each with its next attempt and its last pause."""
         self.absent: dict[str, str] = {}
         """The lost volumes, each with the reason why it is not rebuilt yet."""
         self.coming: set[VolumeId] = set()
@@ -89,6 +93,7 @@ class Volumes:
         except DiskFull as error:
             segment.close()
             self.broken[volume] = error
+            self._retry_later(volume)
             raise
         segment.bundles.branch_lsns = self._branch_lsns.get(volume, ())
         segment.bundles.history_bytes = self._config.history_bytes
@@ -100,6 +105,7 @@ class Volumes:
         self._segments[volume] = segment
         self._active.add(volume)
         self.absent.pop(volume, None)
+        self._forget_failure(volume)
         self.note_change()
         return segment
 
@@ -111,16 +117,25 @@ class Volumes:
     def set_disk_full(self, *, full: bool) -> None:
         """Record whether the disk is full, for the writers and the page process to see.
 
-        Volumes that failed to open for lack of space are opened again.
+        Volumes that the disk kept from opening are opened again.
         """
         self.disk_full = full
         for _, segment in self:
             segment.detach_thread()  # its acknowledgements would not say so
             segment.shared.disk_full = full
-        for volume, error in list(self.broken.items()):
-            if isinstance(error, DiskFull):
-                del self.broken[volume]
-                self._open(VolumeId(volume))
+        for volume in list(self._retries):
+            self._open(volume)
+
+    def reopen_due(self) -> None:
+        """Try again to open the volumes that the disk kept from opening, at growing intervals."""
+        for volume, (due, _) in list(self._retries.items()):
+            if due <= time.monotonic():
+                self._open(volume)
+
+    def _retry_later(self, volume: VolumeId) -> None:
+        _, pause_s = self._retries.get(volume, (0, 0))
+        pause_s = min(max(2 * pause_s, _FIRST_RETRY_S), _LAST_RETRY_S)
+        self._retries[volume] = time.monotonic() + pause_s, pause_s
 
     def note_change(self) -> None:
         """Have the next heartbeat report every volume."""
@@ -183,6 +198,14 @@ class Volumes:
                 if isinstance(error, BorealError)
                 else kind(f"volume {volume} cannot be opened: {error}")
             )
+            if isinstance(error, OSError | DiskFull) and not isinstance(error, FileNotFoundError):
+                self._retry_later(volume)
+            else:
+                self._retries.pop(volume, None)
+
+    def _forget_failure(self, volume: VolumeId) -> None:
+        self.broken.pop(volume, None)
+        self._retries.pop(volume, None)
 
     def __iter__(self) -> Iterator[tuple[VolumeId, Segment]]:
         """Iterate over a snapshot of the served volumes and their segments."""
@@ -290,7 +313,7 @@ class Volumes:
         layout.root.rename(gone)
         self.on_drop(volume)
         self.note_change()
-        self.broken.pop(volume, None)
+        self._forget_failure(volume)
         if segment is not None:
             del self._segments[volume]
             segment.close(dropped=True)

@@ -1,10 +1,13 @@
-"""Goal: idle volumes cost almost nothing, and a written one is visited at once.
+"""Goal: idle volumes cost almost nothing, and one that the disk kept from opening is opened later.
 
-Method: a node's volumes with a fake clock; which are due on which tick.
+Method: a node's volumes with a fake clock; which are due on which tick, and which are served.
 """
 
 from __future__ import annotations
 
+import errno
+import os
+import time
 from collections import Counter
 from pathlib import Path
 
@@ -40,4 +43,31 @@ def test_idle_volumes_are_visited_less_often_the_more_there_are(tmp_path: Path) 
     assert "vol-12" in {
         volume for volume, _ in volumes.due_for_tick(8)
     }  # a turn that is not for all
+    volumes.close()
+
+
+def test_a_volume_is_opened_again_after_a_failed_sync_but_not_after_damage(tmp_path, monkeypatch):
+    config, now, attempts = storage_config(tmp_path), [0.0], []
+    metadata = VolumeMetadata(system_identifier=7, start=Lsn(WAL_SEGMENT_BYTES))
+    config.volumes_dir.mkdir(parents=True, exist_ok=True)
+    for name in ("damaged", "sound"):
+        Segment.create(config.volume(VolumeId(name)), Epoch(1), metadata).close()
+    config.volume(VolumeId("damaged")).state.write_bytes(b"damage")
+
+    def failing(_descriptor):
+        attempts.append(now[0])
+        raise OSError(errno.EIO, "Input/output error")
+
+    monkeypatch.setattr(time, "monotonic", lambda: now[0])
+    with monkeypatch.context() as disk:
+        disk.setattr(os, "fsync", failing)
+        volumes = Volumes(config)
+        for now[0] in range(1, 10):
+            volumes.reopen_due()
+    assert attempts == [0, 1, 2, 4, 8]
+    assert set(volumes.broken) == {"damaged", "sound"}
+    now[0] = 16
+    volumes.reopen_due()
+    assert set(volumes.broken) == {"damaged"}
+    assert volumes.find("sound").healthy
     volumes.close()
