@@ -249,10 +249,11 @@ lab-mysql: setup   ## MySQL's five durability experiments, each with ten seeds (
 	@$(BIN)/boreal experiment run --seed $(SEEDS) $(ARGS) mysql-writer-lost mysql-writer-frozen \
 		mysql-zone-lost mysql-zone-and-node-lost mysql-ddl-cuts
 
-simulate: setup    ## the simulators of the quorum, of regions and of the control plane (SEEDS=1-1000)
-	@$(BIN)/python -m tests.quorum $(SEEDS)
+simulate: setup    ## the WAL path's code, and the models of the quorum, regions and control plane (SEEDS=1-1000)
+	@$(BIN)/python -m tests.simulation seeds $(SEEDS)
+	@$(BIN)/python -m tests.quorum.play $(SEEDS)
 	@$(BIN)/python -m tests.quorum.regions $(SEEDS)
-	@$(BIN)/python -m tests.control_plane $(SEEDS)
+	@$(BIN)/python -m tests.control_plane.play $(SEEDS)
 
 differential: ENGINE_VERSIONS = 17.9 18.6 8.4.0
 differential: setup $(if $(filter local no,$(AGAINST) $(BUILD)),,_download-builds image)  ## random operations against a stock server (SEEDS=1-3 ENGINE=mysql AGAINST=compose ARGS=--help)

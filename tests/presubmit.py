@@ -34,6 +34,7 @@ FEATURES = {
     "e2e/versions": ("upgrade", "blue_green", "major"),
     "e2e/zero_etl": ("warehouse", "zero_etl", "redshift"),
     "kubernetes": ("kubernetes", "k8s"),
+    "simulation": ("quorum", "shipping", "compute_node/storage", "storage_node/log", "simulation"),
 }
 """For each feature's suite, parts of the paths of its source files."""
 _WITHOUT_FLEET = (

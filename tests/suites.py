@@ -53,6 +53,7 @@ SUITES = (
     "e2e/serverless",
     "e2e/versions",
     "e2e/zero_etl",
+    "simulation",
     "differential",
     "released",
     "deploy",

@@ -55,6 +55,7 @@ jobs:
           - e2e/serverless
           - e2e/versions
           - e2e/zero_etl
+          - simulation
           - differential
           - released
           - deploy

@@ -8,9 +8,9 @@ from __future__ import annotations
 import sys
 
 from boreal.errors import Internal
-from tests.quorum.__main__ import seeds_of
 from tests.support.quorum.parts import Violation
 from tests.support.quorum.simulator import run_fleet_seed
+from tests.support.seeds import seeds_of
 
 _PROGRESS_SEEDS = 1000
 

@@ -6,9 +6,9 @@ import hashlib
 import sys
 
 from boreal.errors import Internal
-from tests.quorum.__main__ import main
 from tests.support.quorum.parts import Violation
 from tests.support.quorum.regions import run_global_seed
+from tests.support.seeds import play_seeds
 
 
 def play(seed: int) -> tuple[int, str, str]:
@@ -22,4 +22,4 @@ def play(seed: int) -> tuple[int, str, str]:
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1], play))
+    sys.exit(play_seeds(sys.argv[1], play))

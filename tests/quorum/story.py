@@ -7,7 +7,7 @@ import signal
 import click
 
 from boreal.errors import Internal
-from tests.quorum.__main__ import ACTIONS, RUNS, digest
+from tests.quorum.play import ACTIONS, RUNS, digest
 from tests.support.quorum.parts import Violation
 from tests.support.quorum.replica import run_replica_seed
 from tests.support.quorum.simulator import Simulation

@@ -377,7 +377,7 @@ def test_after_a_schema_change_or_a_backtrack_only_abort_works(fleet, source, na
     _, record = destination.unfinished()
     notes = {key: text for key, text in record.notes.items() if key != "role digests"}
     store(destination, replace(record, notes=notes))  # as releases before 2.0 did
-    assert f"import {name} --abort" in fleet.boreal("import", name, "--finish", check=False)
+    assert "--abort`, and import again" in fleet.boreal("import", name, "--finish", check=False)
     store(destination, record)
     assert import_json(fleet, name)["problems"] == []
     source.server.run("cluster t using t_pkey", database=name)

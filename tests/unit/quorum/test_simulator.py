@@ -22,10 +22,11 @@ from boreal.quorum import (
     SegmentState,
 )
 from boreal.types import Epoch, Lsn, NodeName
-from tests.quorum.__main__ import play, seeds_of
+from tests.quorum.play import play
 from tests.support.quorum.parts import Violation
 from tests.support.quorum.rules import Rules
 from tests.support.quorum.simulator import run_seed
+from tests.support.seeds import seeds_of
 
 SEEDS = 3000
 """Far more than any of them needs."""

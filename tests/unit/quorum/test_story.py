@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from tests.quorum import story
-from tests.quorum.__main__ import RUNS, play
+from tests.quorum.play import RUNS, play
 from tests.support.quorum.parts import Violation
 from tests.support.quorum.simulator import run_seed
 from tests.support.quorum.story import Story

@@ -1,4 +1,4 @@
-"""`python -m tests.control_plane 1-100`: the simulated control plane, by seed (`make simulate`).
+"""`python -m tests.control_plane.play 1-100`: the control plane, by seed (`make simulate`).
 
 Instances die, freeze and lose storage, time leaps, the control plane is killed within its commits.
 Some clusters begin as a replica volume, whose replicators are replaced, report late or fail.
@@ -17,7 +17,7 @@ from hypothesis.stateful import run_state_machine_as_test
 
 from boreal.errors import Internal
 from boreal.observability import logs
-from tests.quorum.__main__ import main
+from tests.support.seeds import play_seeds
 from tests.unit.control_plane.test_coordinator_at_random import ControlPlaneLife
 
 _SETTINGS = hypothesis.settings(
@@ -47,4 +47,4 @@ def play(seed: int) -> tuple[int, str, str]:
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1], play))
+    sys.exit(play_seeds(sys.argv[1], play))

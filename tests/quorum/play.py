@@ -1,4 +1,4 @@
-"""`python -m tests.quorum 1-1000,5000`: plays the simulator with many seeds (`make simulate`).
+"""`python -m tests.quorum.play 1-1000,5000`: plays the quorum's model by seed (`make simulate`).
 
 A run is decided by its seed alone. It has random faults of the network and the disks, and then a
 period without faults, in which all copies must become equal. Each seed has three runs: a volume on
@@ -11,24 +11,15 @@ from __future__ import annotations
 
 import hashlib
 import sys
-from collections.abc import Callable, Iterator
-from concurrent.futures import ProcessPoolExecutor
 
 from boreal.errors import Internal
 from tests.support.quorum.parts import Violation
 from tests.support.quorum.replica import run_replica_seed
 from tests.support.quorum.simulator import Simulation, run_fleet_seed, run_seed
+from tests.support.seeds import play_seeds
 
 ACTIONS = 600
 RUNS = {"volume": run_seed, "membership": run_fleet_seed, "replica": run_replica_seed}
-_SHOWN = 20
-
-
-def seeds_of(text: str) -> Iterator[int]:
-    """Read numbers and ranges, with commas between."""
-    for word in text.split(","):
-        first, _, last = word.partition("-")
-        yield from range(int(first), int(last or first) + 1)
 
 
 def digest(simulation: Simulation) -> str:
@@ -53,23 +44,5 @@ def play(seed: int) -> tuple[int, str, str]:
     return seed, "-".join(digests), ""
 
 
-def main(text: str, play: Callable[[int], tuple[int, str, str]] = play) -> int:
-    """Play all seeds; exit status 1 if any found something."""
-    seeds = list(seeds_of(text))
-    whole, found = hashlib.sha256(), []
-    with ProcessPoolExecutor() as by:
-        for number, (seed, ended, wrong) in enumerate(by.map(play, seeds, chunksize=16), start=1):
-            whole.update(ended.encode())
-            if wrong:
-                found.append(seed)
-                print(f"seed {seed}: {wrong}")
-            elif len(seeds) <= _SHOWN:
-                print(f"seed {seed}: {ended}")
-            if number % 1000 == 0:
-                print(f"{number} of {len(seeds)}")
-    print(f"{len(seeds)} seeds, {len(found)} with a breach; digest {whole.hexdigest()[:12]}")
-    return 1 if found else 0
-
-
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1]))
+    sys.exit(play_seeds(sys.argv[1], play))
