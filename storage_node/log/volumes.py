@@ -71,7 +71,7 @@ class Volumes:
         self._backtrack_window_s: Mapping[str, int] | None = None
         """Each volume's backtrack window, in seconds; None until the control plane has answered."""
         self._branch_lsns: Mapping[str, Collection[int]] = {}
-        """For each volume, the ends of the bundles that its missed branches start from."""
+        """The ends of the bundles that missed branches start from, by their parent volume."""
         self.held = HeldVolumes(config.held_dir)
         config.volumes_dir.mkdir(parents=True, exist_ok=True)
         self.disk_full = self.space.is_full()
