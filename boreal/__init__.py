@@ -20,5 +20,5 @@ It imports no service. Each package imports only those in later lines, which `ma
 PYTEST_DONT_REWRITE keeps pytest from warning a program that imports this before `pytest.main`.
 """
 
-__version__ = "2.0.0"
+__version__ = "2.1.0.dev0"
 """The version, as in pyproject.toml. Reading the package's metadata would slow down every start."""

@@ -40,6 +40,7 @@ RELEASES = {
     "1.0.0": "265535c3",
     "1.1.0": "2ca057de",
     "1.2.0": "847477ee",
+    "2.0.0": "960f6274",
 }
 REPOSITORY = RELEASED.parents[1]
 POSTGRES_SUM = "select count(*), md5(string_agg(t::text, '' order by id)) from t"
@@ -118,7 +119,7 @@ def clone_and_mysql(main):
     )
 
 
-def fill_databases(main):
+def fill_databases(main, consent=()):
     """Return the checksum of the snapshot `early`."""
     dev, shop = clone_and_mysql(main)
     main.query(
@@ -138,7 +139,7 @@ def fill_databases(main):
         "insert into t (j) values " + ", ".join(f"('[{n}]')" for n in range(900)),
     )
     main.boreal("storage", "replace", "sn-2")
-    main.boreal("integration create")
+    main.boreal("integration create", *consent)
     return early
 
 
@@ -195,12 +196,14 @@ class Upgraded:
     violations: list
     """What the ledgers' checks have found."""
     former_processes: dict
+    is_like_aurora: bool
+    """Whether the release's clusters have Aurora's defaults."""
 
 
 @pytest.fixture(
     scope="module",
     # 1.1.0 has the formats of 1.0.0.
-    params=["formats-3-to-5", "1.0.0", pytest.param("1.1.0", marks=pytest.mark.long), "1.2.0"],
+    params=[pytest.param(x, marks=pytest.mark.long) if x == "1.1.0" else x for x in RELEASES],
 )
 def upgraded(request, tmp_path_factory):
     scratch = tmp_path_factory.mktemp("release")
@@ -208,8 +211,10 @@ def upgraded(request, tmp_path_factory):
     with fleet_directory() as directory:
         old = ReleasedCluster(directory, program)
         expect("traceback", matching="_schedule_rpc_coro")  # the release may print it as it stops
-        old.up("--readers=1", f"--archive={(scratch / 'archive').as_uri()}", "--archive-timeout=1s")
-        early = fill_databases(old)
+        is_like_aurora = request.param == "2.0.0"
+        archive = (f"--archive={(scratch / 'archive').as_uri()}", "--archive-timeout=1s")
+        old.up("--readers=1", *archive, *["--engine-version=16"] * is_like_aurora)
+        early = fill_databases(old, ["--yes"] * is_like_aurora)
         fill_aws(old)
         before = answers(old)
         old.boreal("down")
@@ -231,7 +236,7 @@ def upgraded(request, tmp_path_factory):
             for ledger in ledgers:
                 ledger.progress(5)
             violations = [each for ledger in ledgers for each in ledger.violations()]
-        yield Upgraded(main, old, copy.as_uri(), early, before, violations, former)
+        yield Upgraded(main, old, copy.as_uri(), early, before, violations, former, is_like_aurora)
 
 
 def test_no_acknowledged_commit_is_lost(upgraded):
@@ -273,8 +278,9 @@ def test_its_clusters_stay_on_16_and_a_new_one_runs_17(upgraded):
 def test_the_mysql_volume_continues_its_binlog(upgraded):
     shop = clone_and_mysql(upgraded.main)[1]
     ((file, *_),) = shop.query(f"{TOOL_COMMENT} show binary log status")
-    assert file.startswith("binlog.")
-    assert file > "binlog.000001"
+    stem, number = file.split(".")
+    assert stem == ("mysql-bin-changelog" if upgraded.is_like_aurora else "binlog")
+    assert number > "000001"
 
 
 def test_the_mysql_volume_has_got_auroras_procedures(upgraded):

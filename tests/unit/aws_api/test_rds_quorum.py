@@ -1,4 +1,4 @@
-"""A cluster without a write quorum or a writer, and its instances, are not described as available."""
+"""A cluster without a write quorum or a writer is not available, nor are its instances."""
 
 from __future__ import annotations
 
