@@ -54,9 +54,8 @@ def other_python(tmp_path_factory):
     require("mariadb_config", "pkg-config")  # mysqlclient is compiled
     directory, uv = tmp_path_factory.mktemp("python"), Path(sys.executable).with_name("uv")
     packages = ("django", "dj-database-url", "mysqlclient", "aiomysql", "greenlet")
-    printed(
-        [uv, "pip", "install", f"--python={sys.executable}", f"--target={directory}", *packages]
-    )
+    target = (f"--python={sys.executable}", f"--target={directory}")
+    printed([uv, "pip", "install", *target, *packages], CFLAGS="")  # -Werror is for Boreal's C
     return ("env", f"PYTHONPATH={directory}", sys.executable)
 
 
