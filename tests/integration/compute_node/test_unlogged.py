@@ -154,6 +154,9 @@ SCRIPTS = {
         f"with unread as ({UPSERT.format(1)}) select",
         UPSERT.format(2),
         "table counters",
+        "create publication named for table counters",
+        "create publication schema for tables in schema public",
+        "select pubname, tablename from pg_publication_tables order by 1, 2",
     ],
     "a failed block in an event trigger": [
         (

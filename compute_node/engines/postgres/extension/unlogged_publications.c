@@ -2,12 +2,13 @@
 #include "extension.h"
 
 #include "access/xact.h"
+#include "catalog/partition.h"
 #include "catalog/pg_publication.h"
 #include "executor/executor.h"
 #include "tcop/utility.h"
 #include "utils/lsyscache.h"
 
-enum { PUBLISHED_TABLE_COLUMN = 2 }; /* of pg_get_publication_tables() */
+enum { PUBLICATION_COLUMN = 1, TABLE_COLUMN }; /* of pg_get_publication_tables() */
 
 static ProcessUtility_hook_type unlogged_publications_next_utility;
 
@@ -19,17 +20,35 @@ is_publishable(PG_FUNCTION_ARGS)
 	return called_builtin(fcinfo)->original(fcinfo);
 }
 
+static Oid
+oid_in_row(Datum row, AttrNumber column)
+{
+	bool is_null;
+
+	return DatumGetObjectId(GetAttributeByNum(DatumGetHeapTupleHeader(row), column, &is_null));
+}
+
+/* PostgreSQL lists all partitions of a table that is published by its name or by its schema. */
+static bool
+is_listed_table(Oid publication, Oid table)
+{
+	Oid ancestor;
+
+	if (!is_unlogged_relation(table))
+		return true;
+	ancestor = GetTopMostAncestorInPublication(publication, get_partition_ancestors(table), NULL);
+	return get_rel_relispartition(table) && OidIsValid(ancestor) && !is_unlogged_relation(ancestor);
+}
+
 static Datum
 next_published_table(PG_FUNCTION_ARGS)
 {
 	for (;;)
 	{
 		const Datum row = called_builtin(fcinfo)->original(fcinfo);
-		bool is_null;
 
 		if (((ReturnSetInfo *) fcinfo->resultinfo)->isDone == ExprEndResult ||
-			!is_unlogged_relation(DatumGetObjectId(
-				GetAttributeByNum(DatumGetHeapTupleHeader(row), PUBLISHED_TABLE_COLUMN, &is_null))))
+			is_listed_table(oid_in_row(row, PUBLICATION_COLUMN), oid_in_row(row, TABLE_COLUMN)))
 			return row;
 	}
 }
