@@ -56,6 +56,7 @@ OTHER_DIFFERENCES = {
     "join": 8,
     "rangefuncs": 82,
     "alter_table": 12,  # a new unlogged table's file number is not its OID
+    "publication": 42,  # the order of rows without ORDER BY
     "subscription": 36,  # one has synchronous_commit = on
 }
 """The most lines of a script's output that the extension changes on purpose."""
