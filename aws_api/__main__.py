@@ -96,7 +96,7 @@ class ServerConfig:
     certificate: ssl.SSLContext | None = None
     """The TLS context for serving HTTPS; None for plain HTTP."""
     master_key: Path | None = None
-    """In a container: the file of the fleet's master key, if it has one."""
+    """The file of the fleet's master key in a container, if the fleet has one."""
 
 
 async def run(config: ServerConfig, control: RemoteCluster, deployment: Deployment) -> None:

@@ -57,7 +57,7 @@ class _Stored:
     master: str
     """The fingerprint of the master key that wraps the private half."""
     master_file: str
-    """That key's file, relative to the directory of this one if it is there."""
+    """The master key's file, relative to the directory of this one if it is there."""
 
 
 class LogKey:

@@ -65,7 +65,7 @@ _MYSQL_SERVER_CHOICE: Final = (
     *("MYSQL_HOST", "MYSQL_TCP_PORT", "MYSQL_UNIX_PORT", "MYSQL_PWD", "MARIADB_HOST"),
     *("MYSQL_HOME", "MARIADB_HOME", "MYSQL_GROUP_SUFFIX", "MYSQL_TEST_LOGIN_FILE"),
 )
-"""The same for the clients of MySQL and MariaDB, and the variables that choose option files."""
+"""The variables that choose a server or an option file for the clients of MySQL and MariaDB."""
 _ENCRYPTION_PREFIXES: Final = ("PGSSL", "PGGSS", "PGKRB")
 _CLIENT_PREFIXES: Final = ("PG", "MYSQL_", "LIBMYSQL_")
 
