@@ -24,7 +24,7 @@ from compute_node.replica_status import (
 
 _SHARED = (
     *("host", "server_id", "session_id", "durable_lsn", "highest_lsn_rcvd"),
-    *("feedback_epoch", "feedback_xmin", "oldest_read_view_lsn"),
+    *("feedback_epoch", "feedback_xmin", "oldest_xmin", "oldest_read_view_lsn"),
 )
 _SEEDING = {MemberState.SEEDING, MemberState.RESEEDING}
 

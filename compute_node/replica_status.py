@@ -23,7 +23,7 @@ Row = dict[str, str | int | float | bool | None]
 WRITER_SESSION = "MASTER_SESSION_ID"
 _OF_READERS = (
     *("highest_lsn_rcvd", "current_read_lsn", "cur_replay_latency_in_usec", "replica_lag_in_msec"),
-    *("oldest_read_view_lsn", "feedback_epoch", "feedback_xmin"),
+    *("oldest_read_view_lsn", "feedback_epoch", "feedback_xmin", "oldest_xmin"),
 )
 
 
@@ -126,6 +126,7 @@ def _of_reader(
     follower = followers.get(status.instance)
     if follower is not None:
         row["oldest_read_view_lsn"] = follower.floor_lsn
+        row["oldest_xmin"] = follower.oldest_xmin  # MySQL's OLDEST_READ_VIEW_TRX_ID
         row |= feedback(follower.oldest_xmin)
     return row
 

@@ -166,8 +166,22 @@ def check_that_a_snapshot_holds_back_the_purge(cluster, report):
 
 
 def test_a_readers_snapshot_holds_back_the_writers_purge_until_it_ends(cluster):
-    with cluster.connect(cluster.dsn_of(reader_of(cluster))) as report:
+    reader = reader_of(cluster)
+    shown = f"""select oldest_read_view_trx_id from information_schema.replica_host_status
+        where server_id = '{reader}'"""
+
+    def next_transaction():
+        status = cluster.run("update counter set n = n + 1", "show engine innodb status")
+        return int(re.search(r"Trx id counter (\d+)", status[0][2])[1])
+
+    with cluster.connect(cluster.dsn_of(reader)) as report:
         check_that_a_snapshot_holds_back_the_purge(cluster, report)
+
+        rows(report, "start transaction with consistent snapshot")
+        first = next_transaction()
+        until(lambda: 0 < cluster.query(shown)[0][0] < first, "the snapshot's transaction id")
+        rows(report, "commit")
+        until(lambda: next_transaction() > cluster.query(shown)[0][0] > first, "a later one")
 
 
 def test_rows_that_ddl_numbers_come_from_the_volume(cluster):

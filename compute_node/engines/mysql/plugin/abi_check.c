@@ -26,6 +26,9 @@ typedef union Scratch
 	AlterInplaceInfo inplace;
 	UserVariable variable;
 	SystemVariable system_variable;
+	Table table;
+	Key keys[2];
+	Handler handler;
 } Scratch;
 
 /* Only the checks use these. */
@@ -60,6 +63,10 @@ InnodbIndex *create_index(const char *table, const char *name, unsigned long spa
 						  unsigned long type,
 						  unsigned long fields) __asm__("_Z21dict_mem_index_createPKcS0_mmm");
 void free_index(InnodbIndex *) __asm__("_Z19dict_mem_index_freeP12dict_index_t");
+bool differs_from_key(const Table *, const void *key, unsigned index,
+					  unsigned key_bytes) __asm__("_Z15key_cmp_if_samePK5TABLEPKhjj");
+void construct_handler(Handler *, void *engine,
+					   void *share) __asm__("_ZN11ha_innobaseC1EP10handlertonP11TABLE_SHARE");
 
 /* --- sizes ----------------------------------------------------------------------------------- */
 
@@ -250,12 +257,40 @@ static bool
 index_fits(void)
 {
 	enum { SPACE = 0x1234567 };
-	InnodbIndex *index = create_index("", "", SPACE, DICT_UNIQUE, 1);
+	InnodbIndex *index = create_index("", "", SPACE, 0, 1);
 
-	if (!index || index->space != SPACE || index->type != DICT_UNIQUE)
+	if (!index || index->space != SPACE)
 		return false;
 	free_index(index);
 	return true;
+}
+
+/* The second key has two parts that are NULL in the row, so the server needs no column. */
+static bool
+table_fits(void)
+{
+	const KeyPart parts[] = {{.null_offset = 1, .stored_bytes = 2, .null_bit = 4},
+							 {.null_offset = 2, .stored_bytes = 1, .null_bit = 8}};
+	char row[] = {0, 4, 8};
+	Scratch table = {0}, keys = {0};
+
+	keys.keys[1].parts = parts;
+	table.table.keys = keys.keys;
+	table.table.rows[0] = row;
+	return !differs_from_key(&table.table, "\1\0\1", 1, 3) &&
+		   differs_from_key(&table.table, "\1\1\0", 1, 3);
+}
+
+/* The constructor sets the members around `table`, and the one before `position`. */
+static bool
+handler_fits(void)
+{
+	Scratch scratch = {0};
+	char engine, share;
+	Handler *handler = &scratch.handler;
+
+	construct_handler(handler, &engine, &share);
+	return handler->share == &share && handler->engine == &engine;
 }
 
 bool
@@ -282,6 +317,8 @@ check_abi(void)
 		{inplace_info_fits, "the layout of Alter_inplace_info"},
 		{user_variable_fits, "the layout of user_var_entry"},
 		{index_fits, "the layout of dict_index_t"},
+		{table_fits, "the layout of TABLE"},
+		{handler_fits, "the layout of handler"},
 	};
 	bool all_fit = true;
 

@@ -2,7 +2,7 @@
  * Has an applier's foreign keys change the rows that the writer's did.
  *
  * The binlog lacks the changes of cascades, so an applier makes them again. From a stock server's
- * binlog it gets other results in five cases, each of which the writer avoids here:
+ * binlog it gets other results in six cases, each of which the writer avoids here:
  *
  * - An applier keeps a statement's first value of foreign_key_checks, which a trigger may change.
  *   The writer ends the statement in the binlog when the value changes.
@@ -14,9 +14,12 @@
  *   The writer makes all later transactions depend on that change.
  * - A DELETE logs a row even if a cascade has just deleted it, and an applier stops there (MySQL's
  *   bug 102586). The writer puts ALREADY_DELETED before such a row, and an applier skips it.
+ * - A row is logged as it was read, even if a cascade has changed it since. The writer logs the
+ *   stored row (stale_rows.c), and puts ALREADY_LOGGED before the other, which an applier skips.
  *
  * Invariants: a marked row is alone in its statement in the binlog, and the writer's own results
- * are a stock server's. test_cascades.py compares a stock server, a writer and a reader.
+ * are a stock server's unless those corrupt a table. test_cascades.py compares a stock server, a
+ * writer and a reader.
  */
 #include "plugin.h"
 
@@ -25,6 +28,7 @@
 
 /* No client can log these, because the server logs a savepoint without its comments. */
 #define ALREADY_DELETED "SAVEPOINT `boreal_cascade` /* the next row is already deleted */"
+#define ALREADY_LOGGED "SAVEPOINT `boreal_cascade` /* the next row is already logged */"
 #define OPPOSITE_CHECKS                                                                            \
 	"SAVEPOINT `boreal_cascade` /* invert foreign_key_checks for the next row */"
 
@@ -37,6 +41,9 @@ static RowUpdate *innopart_update_row;
 
 /* Of the last row that this thread's session changed. */
 static __thread bool was_unchecked, was_marked;
+
+/* The last handler of its outermost statement that may have cascaded. It is only compared. */
+static __thread const Handler *last_cascading;
 
 /* Of its open transaction, or of one that it has rolled back. */
 static __thread bool has_changed_keyless_parent;
@@ -96,8 +103,7 @@ end_row(Handler *handler, bool is_insert)
 	if (options.reader || is_temporary(handler))
 		return 0;
 
-	const bool is_keyless_parent =
-		strcmp(index->name, GENERATED_CLUSTERED_INDEX) == 0 && is_referenced(index->table);
+	const bool is_keyless_parent = is_keyless(handler) && is_referenced(index->table);
 
 	has_changed_keyless_parent |= is_keyless_parent;
 	if (*check_foreigns(session) == is_unchecked(session))
@@ -117,30 +123,107 @@ write_row(Handler *handler, const void *row)
 	return end_row(handler, true);
 }
 
+/* Updates the row, or deletes it if `after` is NULL. */
 static int
-update_row(Handler *handler, const void *before, void *after)
-{
-	int error = begin_row();
-
-	if (error || (error = innobase_update_row(handler, before, after)))
-		return error;
-	if (!is_temporary(handler) && (error = separate_keyless_update(handler)))
-		return error;
-	return end_row(handler, false);
-}
-
-static int
-delete_row(Handler *handler, const void *row)
+change_row(Handler *handler, const void *before, void *after)
 {
 	void *transaction = *innodb_transaction(current_session());
 	const uint64_t undo_before = undo_number(transaction);
-	int error = begin_row();
+	int error =
+		after ? innobase_update_row(handler, before, after) : innobase_delete_row(handler, before);
 
-	if (error || (error = innobase_delete_row(handler, row)))
+	if (error)
 		return error;
-	/* InnoDB also reports success if it has changed nothing. */
-	return undo_number(transaction) == undo_before ? mark_row(ALREADY_DELETED)
-												   : end_row(handler, false);
+
+	const uint64_t changes = undo_number(transaction) - undo_before;
+
+	if (changes > 1 && is_referenced(innobase_index(handler, CLUSTERED_INDEX)->table))
+		last_cascading = handler;
+	if (!after && changes == 0) /* InnoDB reports success all the same */
+		return mark_row(ALREADY_DELETED);
+	/* A mark comes first, because it needs the pending event to end the statement with. */
+	if ((error = end_row(handler, false)) || !after || is_temporary(handler))
+		return error;
+	return separate_keyless_update(handler, before, after);
+}
+
+/* The read would otherwise reset InnoDB's foreign_key_checks. */
+static int
+read_again(Handler *handler, const void *row, StoredRow *stored)
+{
+	bool *checks = check_foreigns(current_session());
+	const bool own_checks = *checks;
+	const int error = read_stored_row(handler, row, stored);
+
+	*checks = own_checks;
+	return error;
+}
+
+static int
+log_stored_change(Handler *handler, const StoredRow *old, const void *after)
+{
+	StoredRow new = {0};
+	int error = after ? read_again(handler, after, &new) : 0;
+
+	if (!error)
+		error =
+			log_row(handler->table, old->row, new.row, after ? log_updated_row : log_deleted_row);
+	free_stored_row(&new);
+	return error ? error : mark_row(ALREADY_LOGGED);
+}
+
+/* An update of a deleted row fails. InnoDB would restore it in the clustered index alone. */
+static int
+change_row_after_cascade(Handler *handler, const void *before, void *after)
+{
+	StoredRow old = {0};
+	int error = read_again(handler, before, &old);
+
+	if (error == HA_ERR_KEY_NOT_FOUND && !after)
+		error = change_row(handler, before, NULL);
+	else if (!error && !(error = change_row(handler, before, after)) &&
+			 is_stale(handler->table, before, &old))
+		error = log_stored_change(handler, &old, after);
+	free_stored_row(&old);
+	return error;
+}
+
+/* A handler reads its next row after it has changed the last, so only another's cascade counts. */
+static bool
+follows_cascade(Handler *handler)
+{
+	return last_cascading && last_cascading != handler &&
+		   !is_replication_applier(current_session()) && !is_temporary(handler);
+}
+
+static int
+update_row(Handler *handler, const void *before, void *after)
+{
+	const int error = begin_row();
+
+	if (error)
+		return error;
+	return follows_cascade(handler) ? change_row_after_cascade(handler, before, after)
+									: change_row(handler, before, after);
+}
+
+/* With a primary key, an applier uses none of the row's other values. */
+static int
+delete_row(Handler *handler, const void *row)
+{
+	const int error = begin_row();
+
+	if (error)
+		return error;
+	return follows_cascade(handler) && is_keyless(handler)
+			   ? change_row_after_cascade(handler, row, NULL)
+			   : change_row(handler, row, NULL);
+}
+
+void
+forget_cascades(void)
+{
+	last_cascading = NULL;
 }
 
 /* A partitioned table has no foreign keys, but its rows can share a statement with such a table. */
@@ -159,7 +242,7 @@ update_partitioned_row(Handler *handler, const void *before, void *after)
 
 	if (error || (error = innopart_update_row(handler, before, after)))
 		return error;
-	return separate_keyless_update(handler);
+	return separate_keyless_update(handler, before, after);
 }
 
 static int
@@ -205,13 +288,14 @@ is_mark(Text query, const char *mark)
 void
 note_row_mark(const QueryEvent *event)
 {
-	skips_next_row = is_mark(event->query, ALREADY_DELETED);
+	skips_next_row =
+		is_mark(event->query, ALREADY_DELETED) || is_mark(event->query, ALREADY_LOGGED);
 	inverts_next_row = is_mark(event->query, OPPOSITE_CHECKS);
 }
 
 /* Without its statement's tables, the server skips a row, as for a replication filter. */
 static int
-apply_deletes(void *event, void *applier)
+apply_rows(void *event, void *applier)
 {
 	if (skips_next_row)
 		clear_tables_to_lock(applier);
@@ -283,7 +367,8 @@ init_cascades(void)
 {
 	binlog_format = find_variable("binlog_format", strlen("binlog_format"));
 	if (binlog_format && find_check_foreigns() && wrap_row_changes() &&
-		replace_method(delete_event_methods, (Method) apply_rows_event, (Method) apply_deletes))
+		replace_method(delete_event_methods, (Method) apply_rows_event, (Method) apply_rows) &&
+		replace_method(update_event_methods, (Method) apply_rows_event, (Method) apply_rows))
 		return true;
 	fprintf(stderr, "Boreal's plugin cannot replicate the cascades of this build of MySQL. "
 					"Use the bundled MySQL\n");

@@ -106,11 +106,12 @@ global_status(Call *call, Arguments *arguments, char *short_result, unsigned lon
 	return read_status(options.global_status_file, call, length, failed);
 }
 
+/* The listing of read views is the longest result of the agent's functions. */
 static bool
 begin_reserved(Call *call, Arguments *arguments, char *error)
 {
 	if (!is_client(current_session()))
-		return begin(call, arguments, error, 1);
+		return begin(call, arguments, error, VIEW_LISTING_BYTES);
 	snprintf(error, FUNCTION_ERROR_BYTES, "it is reserved for Boreal");
 	return true;
 }
@@ -149,7 +150,7 @@ begin_keep_read_views(Call *call, Arguments *arguments, char *error)
 	return begin_reserved(call, &(Arguments){0}, error);
 }
 
-/* It takes the arguments of keep_read_views. */
+/* It takes the LSNs of keep_read_views, and returns its listing. */
 static char *
 read_views(Call *call, Arguments *arguments, char *short_result, unsigned long *length,
 		   unsigned char *is_null, unsigned char *failed)
@@ -157,9 +158,10 @@ read_views(Call *call, Arguments *arguments, char *short_result, unsigned long *
 	const uint64_t *durable_lsn = arguments->values[0], *snapshot_lsn = arguments->values[1];
 
 	(void) short_result, (void) is_null;
-	if (!(*failed = !durable_lsn || !snapshot_lsn))
-		keep_read_views(*durable_lsn, *snapshot_lsn);
-	*length = 0;
+	if ((*failed = !durable_lsn || !snapshot_lsn))
+		return NULL;
+	keep_read_views(*durable_lsn, *snapshot_lsn, call->buffer);
+	*length = strlen(call->buffer);
 	return call->buffer;
 }
 

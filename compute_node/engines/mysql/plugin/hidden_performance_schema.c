@@ -6,13 +6,13 @@
  * perpetual, such as global_variables. The handler of each other table gets a copy of the virtual
  * table when it is opened. On a reader the tables of replication never have rows.
  *
- * If it is on, clients can change its setup. A reader then keeps recording metadata locks, from
- * which replication/conflicts.py learns the sessions that block the applier.
+ * If it is on, hidden_threads.c filters its rows, and clients can change its setup. A reader then
+ * keeps recording metadata locks, from which replication/conflicts.py learns the sessions that
+ * block the applier.
  */
 #include "plugin.h"
 
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 
 static Method *hiding_methods;
@@ -75,35 +75,27 @@ static int
 open_table(Handler *handler, const char *path, int mode, unsigned flags, const void *definition)
 {
 	const char *slash = strrchr(path, '/');
+	const char *table = slash ? slash + 1 : path;
 
-	if (!has_rows(slash ? slash + 1 : path))
-		*(Method **) handler = hiding_methods + VIRTUAL_TABLE_HEADER;
+	if (!has_rows(table))
+		handler->methods = hiding_methods;
+	else if (!has_rows_while_off(table))
+		hide_threads(handler);
 	return perfschema_open(handler, path, mode, flags, definition);
-}
-
-static bool
-hide(Method original, Method wrapper)
-{
-	const size_t slot = find_method(perfschema_methods, original);
-
-	if (slot)
-		hiding_methods[slot] = wrapper;
-	return slot != 0;
 }
 
 static bool
 hide_tables(void)
 {
-	const size_t bytes = bytes_of_symbol(perfschema_methods);
+	const Override overrides[] = {{(Method) perfschema_rnd_next, (Method) scan_row},
+								  {(Method) perfschema_index_read, (Method) find_row},
+								  {(Method) perfschema_write_row, (Method) write_row},
+								  {(Method) perfschema_delete_all_rows, (Method) delete_all_rows},
+								  {(Method) perfschema_truncate, (Method) truncate_table},
+								  {0}};
 
-	if (!(hiding_methods = malloc(bytes)))
-		return false;
-	memcpy(hiding_methods, perfschema_methods, bytes);
-	return hide((Method) perfschema_rnd_next, (Method) scan_row) &&
-		   hide((Method) perfschema_index_read, (Method) find_row) &&
-		   hide((Method) perfschema_write_row, (Method) write_row) &&
-		   hide((Method) perfschema_delete_all_rows, (Method) delete_all_rows) &&
-		   hide((Method) perfschema_truncate, (Method) truncate_table) &&
+	return (hiding_methods = copy_methods(perfschema_methods, overrides)) &&
+		   init_hidden_threads() &&
 		   replace_method(perfschema_methods, (Method) perfschema_open, (Method) open_table);
 }
 
@@ -128,8 +120,7 @@ keep_recording_locks(void)
 bool
 init_hidden_performance_schema(void)
 {
-	if ((!options.reader || keep_recording_locks()) &&
-		((options.performance_schema && !options.reader) || hide_tables()))
+	if ((!options.reader || keep_recording_locks()) && hide_tables())
 		return true;
 	fprintf(stderr, "Boreal's plugin cannot adapt the Performance Schema of this build of MySQL. "
 					"Use the bundled MySQL\n");

@@ -7,6 +7,7 @@
 #include "plugin.h"
 
 #include <stdio.h>
+#include <string.h>
 
 enum { MAX_DUMPS = 128 }; /* of readers and integrations; any more stay visible */
 
@@ -37,8 +38,8 @@ hide_replication(Session *session, const CommandEvent *event)
 		unregister_replica(session, true, true);
 }
 
-static bool
-is_hidden(Session *listed)
+bool
+is_hidden_thread(Session *listed)
 {
 	bool replicates = options.reader && is_replication_applier(listed);
 
@@ -50,14 +51,14 @@ is_hidden(Session *listed)
 static void
 list_unless_hidden(void *list, Session *listed)
 {
-	if (!is_hidden(listed))
+	if (!is_hidden_thread(listed))
 		list_process(list, listed);
 }
 
 static void
 fill_unless_hidden(void *table, Session *listed)
 {
-	if (!is_hidden(listed))
+	if (!is_hidden_thread(listed))
 		fill_process(table, listed);
 }
 
@@ -86,6 +87,59 @@ add_status_unless_applier(void *visitor, Session *listed)
 		add_session_status(visitor, listed);
 }
 
+/* --- mysql.slave_master_info and the other tables that store a reader's channel ----------------
+ */
+
+static Method *channel_table_methods;
+
+/* The server reads them too, in threads without a connection. */
+static bool
+hides_channel(void)
+{
+	Session *session = current_session();
+
+	return sees_aurora(session) && session_transport(session) != NO_TRANSPORT;
+}
+
+/* Each of InnoDB's scans begins here. */
+static int
+find_channel_row(Handler *handler, void *row, const void *key, unsigned key_bytes, int comparison)
+{
+	return hides_channel() ? HA_ERR_KEY_NOT_FOUND
+						   : innobase_index_read(handler, row, key, key_bytes, comparison);
+}
+
+static int
+count_channel_rows(Handler *handler, unsigned long long *count)
+{
+	*count = 0;
+	return hides_channel() ? 0 : innobase_count_rows(handler, count);
+}
+
+static int
+open_table(Handler *handler, const char *path, int mode, unsigned flags, const void *definition)
+{
+	static const char prefix[] = "./mysql/slave_";
+
+	if (strncmp(path, prefix, strlen(prefix)) == 0)
+		handler->methods = channel_table_methods;
+	return innobase_open(handler, path, mode, flags, definition);
+}
+
+/* It copies InnoDB's virtual table, so the other files must have put their wrappers there. */
+static bool
+hide_channel_tables(void)
+{
+	const Override overrides[] = {{(Method) innobase_index_read, (Method) find_channel_row},
+								  {(Method) innobase_count_rows, (Method) count_channel_rows},
+								  {0}};
+
+	return (channel_table_methods = copy_methods(innobase_methods, overrides)) &&
+		   replace_method(innobase_methods, (Method) innobase_open, (Method) open_table);
+}
+
+/* --- the wrappers ---------------------------------------------------------------------------- */
+
 static bool
 wrap_visitor(Method *methods, VisitSession **original, VisitSession *wrapper)
 {
@@ -96,7 +150,8 @@ wrap_visitor(Method *methods, VisitSession **original, VisitSession *wrapper)
 bool
 init_hidden_replication(void)
 {
-	if (wrap_visitor(list_process_methods, &list_process, list_unless_hidden) &&
+	if ((!options.reader || hide_channel_tables()) &&
+		wrap_visitor(list_process_methods, &list_process, list_unless_hidden) &&
 		wrap_visitor(fill_process_methods, &fill_process, fill_unless_hidden) &&
 		replace_method(status_visitor_methods, (Method) add_session_status,
 					   (Method) add_status_unless_applier) &&

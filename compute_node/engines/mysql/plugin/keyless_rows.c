@@ -9,7 +9,7 @@
  * - at a statement's first update, because a function's statements would share an event;
  * - at an update through another handler, because a statement can join a table to itself;
  * - at each update by INSERT, REPLACE or LOAD DATA, which can meet the same duplicate again;
- * - at each update under ORDER BY, if the table has a unique index.
+ * - at an update that takes a unique value, if an earlier row of the event has given one up.
  *
  * An applier would also search a spatial index, in which it finds no row.
  */
@@ -24,58 +24,63 @@ static size_t index_slot; /* of innobase_index, which partitioned tables overrid
 
 /* Only compared, and never followed: the server may have closed the table since. */
 static __thread const Handler *last_updated;
-static __thread bool needs_own_events; /* each row of `last_updated` */
-static __thread bool is_ordered;	   /* the outermost statement, or one of its triggers' so far */
+static __thread bool has_released_value; /* an earlier row of the pending event */
 
 /* --- the writer ------------------------------------------------------------------------------ */
 
-static const InnodbIndex *
-index_of(Handler *handler, unsigned number)
+bool
+is_keyless(Handler *handler)
 {
-	return ((IndexLookup *) (*(Method **) handler)[index_slot])(handler, number);
+	const InnodbIndex *index =
+		((IndexLookup *) handler->methods[index_slot])(handler, CLUSTERED_INDEX);
+
+	return strcmp(index->name, GENERATED_CLUSTERED_INDEX) == 0;
 }
 
-/* The server numbers a table's unique indexes first. */
 static bool
-has_unique_index(Handler *handler)
+has_null(const Key *key, const void *row)
 {
-	const InnodbIndex *first = index_of(handler, 0);
+	for (unsigned i = 0; i < key->part_count; i++)
+		if (is_null_in(row, &key->parts[i]))
+			return true;
+	return false;
+}
 
-	return first && (first->type & DICT_UNIQUE);
+/* Whether `row` has a unique value that `other` lacks. The server cannot compare arrays so. */
+static bool
+has_own_unique_value(const Table *table, const void *row, const void *other)
+{
+	for (const Key *key = table->keys; key < end_of_keys(table); key++)
+		if ((key->flags & HA_NOSAME) && !has_null(key, row) &&
+			((key->flags & HA_MULTI_VALUED_KEY) ||
+			 compare_keys((const Key *[]){key, NULL}, row, other) != 0))
+			return true;
+	return false;
 }
 
 void
-note_row_statement(Session *session, const QueryEvent *event)
+note_row_statement(const QueryEvent *event)
 {
-	if (event->kind != NESTED_QUERY_START)
-		is_ordered = false;
-	if ((event->kind & QUERY_END) || !is_command(event->command, "update update_multi " INSERTS))
-		return;
-	last_updated = NULL;
-	if (!is_command(event->command, "update"))
-		return;
-
-	Lexer lexer = open_lexer(session, event->query);
-
-	for (Token token; !is_ordered && (token = next_token(&lexer)).kind;)
-		is_ordered = is_keyword(token, "order");
+	if (!(event->kind & QUERY_END) && is_command(event->command, "update update_multi " INSERTS))
+		last_updated = NULL;
 }
 
 int
-separate_keyless_update(Handler *handler)
+separate_keyless_update(Handler *handler, const void *before, const void *after)
 {
 	Session *session = current_session();
 
-	if (options.reader ||
-		strcmp(index_of(handler, CLUSTERED_INDEX)->name, GENERATED_CLUSTERED_INDEX) != 0)
+	if (options.reader || !is_keyless(handler))
 		return 0;
-	if (handler != last_updated)
-		needs_own_events = is_command(thd_sql_command(session), INSERTS) ||
-						   (is_ordered && has_unique_index(handler));
-	else if (!needs_own_events)
-		return 0;
+
+	const bool begins_event =
+		handler != last_updated || is_command(thd_sql_command(session), INSERTS) ||
+		(has_released_value && has_own_unique_value(handler->table, after, before));
+
 	last_updated = handler;
-	return flush_row_events(session, false, true) ? HA_ERR_RBR_LOGGING_FAILED : 0;
+	has_released_value = (has_released_value && !begins_event) ||
+						 has_own_unique_value(handler->table, before, after);
+	return begins_event && flush_row_events(session, false, true) ? HA_ERR_RBR_LOGGING_FAILED : 0;
 }
 
 /* --- an applier ------------------------------------------------------------------------------ */

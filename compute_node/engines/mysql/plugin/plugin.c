@@ -18,6 +18,7 @@
  *	replay.c			an applier replays only what its agent allows, under the source's settings
  *	cascades.c			an applier's foreign keys change the rows that the writer's did
  *	keyless_rows.c		an applier finds the rows of a table without a primary key
+ *	stale_rows.c		reads a row again after a cascade, for the binlog
  *	replayed_definitions.c	a reader has the writer's scheduled events and histograms
  *	read_views.c		the readers' snapshots hold back the writer's purge
  *	table_cache.c		caches no table that was opened under a session's own settings
@@ -34,6 +35,7 @@
  *	session_variables.c	Aurora's session variables
  *	aurora_reader.c		a reader's errors and temporary tables
  *	hidden_replication.c	hides that readers replicate the binlog
+ *	hidden_threads.c	hides that in the Performance Schema
  *	authentication.c	IAM tokens, and the agent's own login
  *	connections.c		reserves connections for Boreal
  *	session_report.c	tells RDS Proxy what a command has left in its session
@@ -155,10 +157,10 @@ init(void *plugin)
 		return 1;
 	return !(init_tokens() && init_replay() && init_purge() && init_online_ddl() &&
 			 init_snapshot_reads() && show_role_as_innodb_read_only() && init_session_report() &&
-			 init_write_counters() && init_like_aurora() && init_hidden_replication() &&
-			 init_binlog() && init_session_binlog_format() && init_hidden_performance_schema() &&
+			 init_write_counters() && init_like_aurora() && init_binlog() &&
+			 init_session_binlog_format() && init_hidden_performance_schema() &&
 			 init_shown_grants() && init_cascades() && init_keyless_rows() &&
-			 init_replayed_definitions() && register_functions());
+			 init_replayed_definitions() && init_hidden_replication() && register_functions());
 }
 
 static int
@@ -206,7 +208,7 @@ notify(Session *session, int event_class, const void *event)
 	}
 	if (event_class == EVENT_QUERY)
 	{
-		note_row_statement(session, event);
+		note_row_statement(event);
 		note_definition(session, event);
 		if (((const QueryEvent *) event)->kind & QUERY_END)
 		{
@@ -215,7 +217,10 @@ notify(Session *session, int event_class, const void *event)
 			return 0;
 		}
 		if (((const QueryEvent *) event)->kind == QUERY_START)
+		{
 			throttle(session);
+			forget_cascades();
+		}
 		note_session_state(session, event);
 		choose_isolation_at_begin(session, event);
 		return refuse_statement(session, event) || refuse_if_read_only(session, event) ||

@@ -45,7 +45,20 @@ typedef struct ProtocolCopy
 	Method binary[VIRTUAL_TABLE_HEADER + PROTOCOL_METHODS];
 } ProtocolCopy;
 
-enum { FAULT_STATEMENT_BYTES = 1024 };
+typedef struct Override
+{
+	Method original, wrapper;
+} Override;
+
+/* A row as InnoDB has it now. Its blobs last as long as the handler that has read it. */
+typedef struct StoredRow
+{
+	char *row;
+	Handler *clone;
+	MemoryRoot memory; /* of the clone */
+} StoredRow;
+
+enum { FAULT_STATEMENT_BYTES = 1024, VIEW_LISTING_BYTES = 1024 };
 
 extern Options options;
 extern AuthenticationDescriptor agent_authentication, iam_authentication;
@@ -63,6 +76,8 @@ bool make_writable(void *pointer); /* one in the server's constant data; false i
 size_t find_method(const Method *methods, Method); /* its slot; 0 if it has none */
 bool replace_method(Method *methods, Method original, Method wrapper);		/* false if it cannot */
 bool wrap_protocol_method(ProtocolCopy *, Method original, Method wrapper); /* likewise */
+/* Returns what an object can point to, or NULL if it cannot. The overrides end with zeros. */
+Method *copy_methods(const Method *methods, const Override *);
 bool execute_with_protocol(const ProtocolCopy *, ShowExecution *, void *command, Session *);
 bool init_like_aurora(void);
 bool is_version_3(void); /* of Aurora MySQL, in either mode */
@@ -79,21 +94,35 @@ void reword_read_only_errors(void);
 bool refuse_innodb_temporary_table(Session *, const QueryEvent *);
 bool init_hidden_replication(void);
 void hide_replication(Session *, const CommandEvent *);
+bool is_hidden_thread(Session *listed); /* from the calling thread's session */
+bool init_hidden_threads(void);
+void hide_threads(Handler *); /* of the Performance Schema, before it is opened */
 bool init_purge(void);
 bool hold_purge(Session *, const QueryEvent *); /* false if the statement must fail */
 void release_purge(Session *);
-/* `snapshot_lsn` is that of the readers' oldest snapshot, or 0 without readers. */
-void keep_read_views(uint64_t durable_lsn, uint64_t snapshot_lsn);
+/*
+ * `snapshot_lsn` is that of the readers' oldest snapshot, or 0 without readers. `listing` gets each
+ * view's LSN and transaction id as a JSON array of pairs, the oldest first.
+ */
+void keep_read_views(uint64_t durable_lsn, uint64_t snapshot_lsn, char listing[VIEW_LISTING_BYTES]);
 bool init_replayed_definitions(void);
 void note_definition(Session *, const QueryEvent *);
 bool init_keyless_rows(void);
-void note_row_statement(Session *, const QueryEvent *);
-int separate_keyless_update(Handler *); /* just before its row is logged; a handler's error */
+void note_row_statement(const QueryEvent *);
+bool is_keyless(Handler *);
+/* Call it just before the row is logged. It returns a handler's error. */
+int separate_keyless_update(Handler *, const void *before, const void *after);
+/* Reads the handler's current row again. Free `stored`, which begins as zeros, also after an error.
+ */
+int read_stored_row(Handler *, const void *row, StoredRow *stored);
+void free_stored_row(StoredRow *);
+bool is_stale(const Table *, const void *row, const StoredRow *); /* in any foreign key's column */
 bool init_replay(void);
 bool prepare_replay(Session *, const QueryEvent *); /* false if the statement must fail */
 bool prepare_change(Session *, const TableEvent *); /* likewise */
 bool log_savepoint(Session *, const char *text);	/* false if it cannot */
 bool init_cascades(void);
+void forget_cascades(void); /* of this thread's last statement */
 int commit_in_order(void *binlog, Session *, bool is_whole_transaction); /* as binlog_commit */
 void note_row_mark(const QueryEvent *);									 /* of an applier */
 void watch_settings(Session *);

@@ -8,14 +8,18 @@
  */
 #include "plugin.h"
 
+#include <inttypes.h>
 #include <pthread.h>
+#include <stdio.h>
 #include <string.h>
 
-enum { MAX_VIEWS = 16 };
+enum { MAX_VIEWS = 16, LISTED_VIEW_BYTES = 44 /* two numbers of 20 digits */ };
+_Static_assert(MAX_VIEWS *LISTED_VIEW_BYTES + sizeof "[]" <= VIEW_LISTING_BYTES, "too many views");
 
 typedef struct ReadView
 {
 	uint64_t lsn; /* it sees the commits up to here */
+	uint64_t next_transaction_id;
 	void *transaction;
 } ReadView;
 
@@ -47,17 +51,30 @@ open_view(uint64_t lsn)
 {
 	if (count == MAX_VIEWS)
 		close_view(least_useful_view());
-	views[count] = (ReadView){lsn, allocate_transaction()};
-	assign_read_view(views[count++].transaction);
+
+	void *transaction = allocate_transaction();
+
+	views[count++] = (ReadView){lsn, *assign_read_view(transaction), transaction};
+}
+
+static void
+list_views(char *end)
+{
+	*end++ = '[';
+	for (size_t at = 0; at < count; at++)
+		end += sprintf(end, "%s[%" PRIu64 ",%" PRIu64 "]", at ? "," : "", views[at].lsn,
+					   views[at].next_transaction_id);
+	strcpy(end, "]");
 }
 
 void
-keep_read_views(uint64_t durable_lsn, uint64_t snapshot_lsn)
+keep_read_views(uint64_t durable_lsn, uint64_t snapshot_lsn, char listing[VIEW_LISTING_BYTES])
 {
 	pthread_mutex_lock(&lock);
 	if (snapshot_lsn != 0 && (count == 0 || views[count - 1].lsn < durable_lsn))
 		open_view(durable_lsn);
 	while (snapshot_lsn == 0 ? count > 0 : count > 1 && views[1].lsn <= snapshot_lsn)
 		close_view(0);
+	list_views(listing);
 	pthread_mutex_unlock(&lock);
 }

@@ -159,7 +159,7 @@ static const char replica_columns[] =
 	REAL("LOG_STREAM_SPEED_IN_KiB_PER_SECOND", "log_stream_speed_in_kib_per_second")
 	COUNT("LOG_BUFFER_SEQUENCE_NUMBER", "log_buffer_sequence_number")
 	",IS_CURRENT TINYINT PATH '$.is_current'"
-	COUNT("OLDEST_READ_VIEW_TRX_ID", "oldest_read_view_trx_id")
+	COUNT("OLDEST_READ_VIEW_TRX_ID", "oldest_xmin")
 	COUNT("OLDEST_READ_VIEW_LSN", "oldest_read_view_lsn")
 	COUNT("HIGHEST_LSN_RECEIVED", "highest_lsn_rcvd")
 	COUNT("CURRENT_READ_POINT", "current_read_lsn")
@@ -182,7 +182,7 @@ static const char ro_replica_columns[] =
 	REAL("Log_stream_speed_in_KiB_per_second", "log_stream_speed_in_kib_per_second")
 	COUNT("Log_buffer_sequence_number", "log_buffer_sequence_number")
 	",Is_current TINYINT PATH '$.is_current'"
-	COUNT("Oldest_read_view_trx_id", "oldest_read_view_trx_id")
+	COUNT("Oldest_read_view_trx_id", "oldest_xmin")
 	COUNT("Oldest_read_view_lsn", "oldest_read_view_lsn")
 	COUNT("Highest_lsn_received", "highest_lsn_rcvd")
 	COUNT("Current_read_lsn", "current_read_lsn")
@@ -194,13 +194,13 @@ static const char region_columns[] =
 	LAG("DURABILITY_LAG_IN_MILLISECONDS", "durability_lag_in_msec")
 	LAG("RPO_LAG_IN_MILLISECONDS", "rpo_lag_in_msec")
 	",LAST_LAG_CALCULATION_TIMESTAMP DATETIME(6) PATH '$.last_lag_calculation_time'"
-	COUNT("OLDEST_READ_VIEW_TRX_ID", "oldest_read_view_trx_id");
+	COUNT("OLDEST_READ_VIEW_TRX_ID", "oldest_xmin");
 static const char instance_columns[] =
 	TEXT("SESSION_ID", "session_id")
 	TEXT("AWS_REGION", "aws_region")
 	COUNT("DURABLE_LSN", "durable_lsn")
 	COUNT("HIGHEST_LSN_RCVD", "highest_lsn_rcvd")
-	COUNT("OLDEST_READ_VIEW_TRX_ID", "oldest_read_view_trx_id")
+	COUNT("OLDEST_READ_VIEW_TRX_ID", "oldest_xmin")
 	COUNT("OLDEST_READ_VIEW_LSN", "oldest_read_view_lsn")
 	REAL("VISIBILITY_LAG_IN_MSEC", "visibility_lag_in_msec");
 /* clang-format on */

@@ -269,6 +269,9 @@ extern unsigned connection_count __asm__("_ZN26Connection_handler_manager16conne
 
 Session *current_session(void) __asm__("_Z19thd_get_current_thdv");
 int thd_killed(Session *);
+unsigned long thd_get_thread_id(Session *); /* its CONNECTION_ID() */
+void visit_sessions(void (*)(Session *, uint64_t argument),
+					uint64_t argument) __asm__("_Z14do_for_all_thdPFvP3THDmEm");
 void clean_up_session(Session *) __asm__("_ZN3THD7cleanupEv");
 int session_socket(Session *) __asm__("_Z10thd_get_fdP3THD");
 int session_transport(Session *) __asm__("_ZNK3THD12get_vio_typeEv");
@@ -410,6 +413,66 @@ extern void (*binary_protocol_methods[])(void) __asm__("_ZTV15Protocol_binary");
 bool send_column(void *protocol, ResultColumn *, const void *character_set) __asm__(
 	"_ZN16Protocol_classic19send_field_metadataEP10Send_fieldPK12CHARSET_INFO");
 
+/* --- open tables ----------------------------------------------------------------------------- */
+
+enum { HA_NOSAME = 1, HA_MULTI_VALUED_KEY = 1 << 19, HA_BLOB_PART = 32, MARK_COLUMNS_READ = 1 };
+
+typedef struct KeyPart /* KEY_PART_INFO */
+{
+	void *column;
+	unsigned offset, null_offset;
+	uint16_t value_bytes, stored_bytes; /* the latter with a length and a byte for NULL */
+	uint16_t column_number, flags;
+	uint8_t type, null_bit;
+} KeyPart;
+
+typedef struct Key /* KEY */
+{
+	unsigned bytes;
+	unsigned long flags, actual_flags;
+	unsigned part_count, actual_part_count;
+	char unused[0x30];
+	const KeyPart *parts;
+	char also_unused[0x60];
+} Key;
+
+typedef struct Table /* TABLE */
+{
+	char unused[0x68];
+	char *rows[2]; /* adjacent buffers */
+	char also_unused[0x70];
+	const Key *keys; /* NULL without any */
+} Table;
+
+/* The parts follow the keys in one allocation. TABLE_SHARE has their number behind a mutex. */
+static inline const Key *
+end_of_keys(const Table *table)
+{
+	return table->keys ? (const Key *) table->keys->parts : NULL;
+}
+
+static inline bool
+is_null_in(const char *row, const KeyPart *part)
+{
+	return part->null_bit && (row[part->null_offset] & part->null_bit);
+}
+
+/* The list of keys ends with NULL. */
+int compare_keys(const Key **, const void *row,
+				 const void *other_row) __asm__("_Z11key_rec_cmpPP3KEYPhS2_");
+void *find_column(Table *, const char *name) __asm__("_Z23find_field_in_table_sefP5TABLEPKc");
+void mark_column(Table *, void *column,
+				 int use) __asm__("_ZN5TABLE16mark_column_usedEP5Field17enum_mark_columns");
+uint64_t bigint_value(const void *column) __asm__("_ZNK14Field_longlong7val_intEv");
+void set_bigint(void *column, unsigned long long) __asm__("_Z19set_field_ulonglongP5Fieldy");
+
+typedef struct MemoryRoot /* room for a MEM_ROOT, which is empty if it is all zeros */
+{
+	void *unused[32];
+} MemoryRoot;
+
+void clear_memory_root(MemoryRoot *) __asm__("_ZN8MEM_ROOT5ClearEv");
+
 /* --- InnoDB's handlers ----------------------------------------------------------------------- */
 
 typedef void (*Method)(void);
@@ -434,7 +497,35 @@ enum { HA_EXTRA_NO_READ_LOCKING = 48 };
 int innobase_extra(void *handler,
 				   int request) __asm__("_ZN11ha_innobase5extraE17ha_extra_function");
 
-typedef struct Handler Handler;
+typedef struct Handler
+{
+	Method *methods; /* the destructor is the first */
+	void *share;
+	Table *table;
+	uint64_t unused[2];
+	void *engine;
+	void *position; /* `ref` */
+} Handler;
+
+typedef void Destructor(Handler *);
+typedef int HandlerOpen(Handler *, const char *path, int mode, unsigned flags,
+						const void *definition);
+typedef int RowRead(Handler *, void *row);
+typedef int IndexRead(Handler *, void *row, const void *key, unsigned key_bytes, int comparison);
+
+enum { HA_ERR_KEY_NOT_FOUND = 120, HA_ERR_OUT_OF_MEM = 128 };
+
+HandlerOpen innobase_open __asm__("_ZN11ha_innobase4openEPKcijPKN2dd5TableE");
+Handler *innobase_clone(Handler *, const char *path,
+						MemoryRoot *) __asm__("_ZN11ha_innobase5cloneEPKcP8MEM_ROOT");
+int close_handler(Handler *) __asm__("_ZN7handler8ha_closeEv");
+IndexRead innobase_index_read __asm__("_ZN11ha_innobase10index_readEPhPKhj16ha_rkey_function");
+int innobase_count_rows(Handler *,
+						unsigned long long *count) __asm__("_ZN11ha_innobase7recordsEPy");
+void innobase_position(Handler *, const void *row) __asm__("_ZN11ha_innobase8positionEPKh");
+int innobase_rnd_init(Handler *, bool is_sequential) __asm__("_ZN11ha_innobase8rnd_initEb");
+int innobase_rnd_pos(Handler *, void *row,
+					 const void *position) __asm__("_ZN11ha_innobase7rnd_posEPhS0_");
 
 typedef struct InnodbIndex /* dict_index_t */
 {
@@ -442,10 +533,8 @@ typedef struct InnodbIndex /* dict_index_t */
 	void *heap;
 	const char *name, *table_name;
 	void *table;
-	unsigned space, page, merge_threshold : 6, type : 10;
+	unsigned space;
 } InnodbIndex;
-
-enum { DICT_UNIQUE = 2 };
 
 enum { HA_ERR_RBR_LOGGING_FAILED = 161, CLUSTERED_INDEX = 64 /* MAX_KEY */ };
 #define GENERATED_CLUSTERED_INDEX "GEN_CLUST_INDEX" /* of a table without a primary key */
@@ -478,7 +567,8 @@ void *refresh_innodb_transaction(Session *) __asm__("_Z16check_trx_existsP3THD")
 uint64_t undo_number(void *transaction) __asm__("_Z15trx_savept_takeP5trx_t");
 
 void *allocate_transaction(void) __asm__("_Z22trx_allocate_for_mysqlv");
-void *assign_read_view(void *transaction) __asm__("_Z20trx_assign_read_viewP5trx_t");
+/* The first member of the ReadView is the lowest transaction id that was not yet assigned. */
+const uint64_t *assign_read_view(void *transaction) __asm__("_Z20trx_assign_read_viewP5trx_t");
 void free_transaction(void *) __asm__("_Z18trx_free_for_mysqlP5trx_t"); /* with its read view */
 
 /* --- in-place ALTER TABLE -------------------------------------------------------------------- */
@@ -548,7 +638,18 @@ void thd_binlog_pos(Session *, const char **file, unsigned long long *position);
 
 enum { BINLOG_FORMAT_MIXED = 0, BINLOG_FORMAT_ROW = 2 };
 
+typedef bool RowLogger(Session *, Table *, bool is_transactional, const void *before,
+					   const void *after);
+
+RowLogger log_deleted_row __asm__(
+	"_ZN21Delete_rows_log_event27binlog_row_logging_functionEP3THDP5TABLEbPKhS5_");
+RowLogger log_updated_row __asm__(
+	"_ZN21Update_rows_log_event27binlog_row_logging_functionEP3THDP5TABLEbPKhS5_");
+int log_row(Table *, const void *before, const void *after,
+			RowLogger *) __asm__("_Z14binlog_log_rowP5TABLEPKhS2_PFbP3THDS0_bS2_S2_E");
+
 extern Method delete_event_methods[] __asm__("_ZTV21Delete_rows_log_event");
+extern Method update_event_methods[] __asm__("_ZTV21Update_rows_log_event");
 
 /* `applier` is a Relay_log_info. */
 int
@@ -651,12 +752,18 @@ extern Method perfschema_methods[] __asm__("_ZTV13ha_perfschema");
 
 const PerfschemaShare *find_perfschema_share(const char *table) __asm__(
 	"_ZN16PFS_engine_table23find_engine_table_shareEPKc");
-int perfschema_open(Handler *, const char *path, int mode, unsigned flags,
-					const void *definition) __asm__("_ZN13ha_perfschema4openEPKcijPKN2dd5TableE");
-int perfschema_rnd_next(Handler *, void *row) __asm__("_ZN13ha_perfschema8rnd_nextEPh");
-int perfschema_index_read(
-	Handler *, void *row, const void *key, unsigned key_bytes,
-	int comparison) __asm__("_ZN13ha_perfschema10index_readEPhPKhj16ha_rkey_function");
+void *perfschema_thread(Session *) __asm__("_Z11thd_get_psiP3THD");
+uint64_t perfschema_thread_id(void *thread) __asm__(
+	"_Z29pfs_get_thread_internal_id_vcP10PSI_thread"); /* 0 for NULL */
+HandlerOpen perfschema_open __asm__("_ZN13ha_perfschema4openEPKcijPKN2dd5TableE");
+int perfschema_rnd_init(Handler *, bool is_sequential) __asm__("_ZN13ha_perfschema8rnd_initEb");
+RowRead perfschema_rnd_next __asm__("_ZN13ha_perfschema8rnd_nextEPh");
+int perfschema_index_init(Handler *, unsigned index,
+						  bool is_sorted) __asm__("_ZN13ha_perfschema10index_initEjb");
+IndexRead perfschema_index_read __asm__("_ZN13ha_perfschema10index_readEPhPKhj16ha_rkey_function");
+RowRead perfschema_index_next __asm__("_ZN13ha_perfschema10index_nextEPh");
+int perfschema_index_next_same(Handler *, void *row, const void *key, unsigned key_bytes) __asm__(
+	"_ZN13ha_perfschema15index_next_sameEPhPKhj");
 RowChange perfschema_write_row __asm__("_ZN13ha_perfschema9write_rowEPh");
 RowUpdate perfschema_update_row __asm__("_ZN13ha_perfschema10update_rowEPKhPh");
 int perfschema_delete_all_rows(Handler *) __asm__("_ZN13ha_perfschema15delete_all_rowsEv");

@@ -4,6 +4,8 @@
 
 #include <dlfcn.h>
 #include <link.h>
+#include <stdlib.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <unistd.h>
 
@@ -69,4 +71,27 @@ replace_method(Method *methods, Method original, Method wrapper)
 		return false;
 	methods[slot] = wrapper;
 	return true;
+}
+
+Method *
+copy_methods(const Method *methods, const Override *overrides)
+{
+	const size_t bytes = bytes_of_symbol(methods);
+	Method *copy = malloc(bytes);
+
+	if (!copy)
+		return NULL;
+	memcpy(copy, methods, bytes);
+	for (; overrides->original; overrides++)
+	{
+		const size_t slot = find_method(methods, overrides->original);
+
+		if (!slot)
+		{
+			free(copy);
+			return NULL;
+		}
+		copy[slot] = overrides->wrapper;
+	}
+	return copy + VIRTUAL_TABLE_HEADER;
 }

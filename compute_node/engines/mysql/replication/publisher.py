@@ -29,7 +29,7 @@ from boreal.rpc.generated.compute_pb2 import (
 from boreal.types import Lsn, VolumeId
 from compute_node.config import ComputeConfig
 from compute_node.engines.injected_faults import BlockedReader
-from compute_node.engines.mysql.replication.purge_hold import hold_purge
+from compute_node.engines.mysql.replication.purge_hold import PurgeHold
 from compute_node.engines.mysql.server.accounts import REPLICATION
 from compute_node.engines.mysql.server.password_rules import set_password
 from compute_node.engines.mysql.server.server import Mysqld
@@ -86,6 +86,7 @@ class Publisher:
         self._streams: list[_Stream] = []
         self._mark_due = asyncio.Event()
         self._blocked = BlockedReader()
+        self._purge = PurgeHold()
         self._regions: dict[str, tuple[Lsn, float]] = {}
         """The oldest snapshot of each secondary region's readers, and when it was reported."""
 
@@ -121,6 +122,7 @@ class Publisher:
                 sent_lsn=stream.sent,
                 replay_lsn=stream.report.replay_lsn,
                 floor_lsn=stream.report.oldest_xmin,  # shown as OLDEST_READ_VIEW_LSN
+                oldest_xmin=self._purge.transaction_id(stream.report.oldest_xmin),
                 lag_us=stream.report.lag_us,
             )
             for name, stream in sorted(newest.items())
@@ -154,7 +156,7 @@ class Publisher:
                 try:
                     with mysqld.own_session() as session:
                         async with task_group() as tasks:
-                            hold = hold_purge(session, lambda: self._vdl, self.oldest_snapshot)
+                            hold = self._purge.run(session, lambda: self._vdl, self.oldest_snapshot)
                             tasks.spawn(hold, "purge hold")
                             await self._publish(session)
                 except pymysql.Error as error:

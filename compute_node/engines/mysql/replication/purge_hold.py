@@ -6,6 +6,7 @@ A snapshot's age is an LSN: the snapshot has every commit up to it.
 """
 
 import asyncio
+import json
 from collections.abc import Callable, Iterable
 from typing import Final, NoReturn
 
@@ -54,17 +55,33 @@ class OldestSnapshot:
             await asyncio.sleep(until_beat_s(_READER_POLL_S))
 
 
-async def hold_purge(
-    session: Session, durable: Callable[[], Lsn], oldest_snapshot: Callable[[], Lsn]
-) -> NoReturn:
-    """Tell the writer's plugin (`read_views.c`) how far its purge may go, until cancelled.
+class PurgeHold:
+    """Drives the read views that the writer's plugin (`read_views.c`) keeps for the readers."""
 
-    `oldest_snapshot` returns 0 without readers. Raises pymysql.Error.
-    """
-    told = None
-    while True:
-        oldest = oldest_snapshot()
-        if (positions := (durable() if oldest else 0, oldest)) != told:
-            await session.execute("DO aurora_keep_read_views(%s, %s)", positions)
-            told = positions
-        await asyncio.sleep(until_beat_s(_WRITER_POLL_S))
+    def __init__(self) -> None:
+        self._views: list[list[int]] = []
+        """Each view's LSN and transaction id, the oldest first."""
+
+    def transaction_id(self, snapshot: int) -> int:
+        """The writer's transaction id up to which the snapshot at this LSN lets it purge.
+
+        It is 0 before the first read view.
+        """
+        older = [number for lsn, number in self._views if lsn <= snapshot]
+        return max(older, default=self._views[0][1] if self._views else 0)
+
+    async def run(
+        self, session: Session, durable: Callable[[], Lsn], oldest_snapshot: Callable[[], Lsn]
+    ) -> NoReturn:
+        """Tell the plugin how far the purge may go, until cancelled.
+
+        `oldest_snapshot` returns 0 without readers. Raises pymysql.Error.
+        """
+        told = None
+        while True:
+            oldest = oldest_snapshot()
+            if (positions := (durable() if oldest else 0, oldest)) != told:
+                query = "SELECT aurora_keep_read_views(%s, %s)"
+                ((listing,),) = await session.execute(query, positions)
+                self._views, told = json.loads(listing), positions
+            await asyncio.sleep(until_beat_s(_WRITER_POLL_S))

@@ -6,6 +6,7 @@ The plugin's part in that must not change the writer's rows, so a stock server r
 
 from __future__ import annotations
 
+import pymysql
 import pytest
 
 from boreal.errors import ProcessFailed
@@ -114,6 +115,24 @@ REPLAYED["checks off before a row with AUTO_INCREMENT"] = f"""{family()};
     alter table c modify id int auto_increment;
     {TRIGGER.format("insert on c", UNCHECKED.format("insert t values (1)"))};
     insert ignore c values (8, 98), (null, 99), (null, 97)"""
+KEYLESS_CHILD = family("on delete set null on update cascade", child="key (id)")
+MOVES_PARENT = TRIGGER.format("update on c", "update p set n = n + 10 where n = old.p")
+STALE = {
+    "deleted": f"{JOINED} where p.n = 2",
+    "deleted under LOCK TABLES": f"""lock tables p write, c write; {JOINED} where p.n = 2;
+        unlock tables""",
+    "updated": f"""alter table c add b text, add v int as (id + 1), add key (v);
+        update c set b = repeat(id, 9000); {MOVES_PARENT};
+        create trigger h after update on c for each row insert t values (old.p), (new.p);
+        update c set id = id + 10, b = concat(b, 'x')""",
+    "updated in the same column": f"{MOVES_PARENT}; update c set p = 5 where id < 3",
+}
+REPLAYED |= {
+    f"a row without a key is {case} after a cascade": f"{KEYLESS_CHILD}; {script}"
+    for case, script in STALE.items()
+}
+REPLAYED["a row with a key is updated after a cascade"] = f"""{family("on update cascade")};
+    alter table c modify id varchar(9); {MOVES_PARENT}; update c set id = concat(id, 'x')"""
 
 
 @pytest.mark.parametrize("case", REPLAYED)
@@ -125,11 +144,15 @@ async def test_it_has_the_writers_rows(case, server, replica, source):
         assert as_admin(replica, question) == as_admin(server, question) == source.run(question)
 
 
-async def test_it_stops_at_a_row_without_a_key_that_a_cascade_has_changed(server, replica):
-    """The writer logs that row as it was before the cascade."""
-    script = f"{family('on delete set null', child='key (id)')}; {JOINED} where p.n = 2"
-    with pytest.raises(ProcessFailed, match="Can't find record"):
-        await replay(script, server, replica)
+@pytest.mark.parametrize("child", ["key (id)", "primary key (id)"])
+def test_an_update_of_a_row_that_its_cascade_has_deleted_fails(server, child):
+    """A stock server restores that row, but not in the table's secondary indexes."""
+    trigger = TRIGGER.format("update on c", "delete from p where n = old.p")
+    script = f"use d; {family(child=child)}; alter table c add m int; {trigger}; update c set m = 1"
+    with pytest.raises(pymysql.OperationalError, match="Can't find record"):
+        as_admin(server, *statements_of(script))
+    assert as_admin(server, "select count(*), count(m) from d.c") == [(4, 0)]
+    assert as_admin(server, "check table d.c")[0][-1] == "OK"
 
 
 async def test_it_stops_at_any_other_missing_row(server, replica):

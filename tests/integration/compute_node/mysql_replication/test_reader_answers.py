@@ -8,6 +8,8 @@ import re
 
 import pymysql
 
+from boreal.engines.mysql.tool_comment import TOOL_COMMENT
+from compute_node.engines.mysql.server.user_settings import UserSettings
 from tests.integration.compute_node.mysql_replication.servers import as_admin, replay
 from tests.support.prepared_mysql import run
 
@@ -59,6 +61,11 @@ QUESTIONS = (
     *("update scratch join a using (id) set z = a.u", "table scratch"),
     *("show engines", "show plugins", "show binary log status", "show binlog events"),
     *("show replica status", "show replicas", "show relaylog events"),
+    *(
+        f"select {columns} from mysql.slave_{table}_info"
+        for table in ("master", "relay_log", "worker")
+        for columns in ("*", "count(*)", "max(channel_name)")
+    ),
     "select @@gtid_executed, @@gtid_purged",
     "call mysql.rds_show_configuration",
 )
@@ -66,6 +73,8 @@ WITH_SCHEMAS = """select table_name, min(column_name) from information_schema.co
     where table_schema = 'information_schema' and column_name like '%schema%' group by 1"""
 OF_REPLICATION = """select table_name from information_schema.tables
     where table_schema = 'performance_schema' and table_name like 'replication%'"""
+APPLIERS = """select thread_id, processlist_id from performance_schema.threads
+    where name like 'thread/sql/replica%'"""
 OWN_COLUMNS = {"update_time"}
 OWN_VARIABLES = re.compile(
     r".*(dir|_path|_file|_basename|_index|port)|ssl_.*|server_(id|uuid)|innodb_read_only"
@@ -119,3 +128,29 @@ async def test_a_reader_answers_as_the_writer_does(server, replica):
     finally:
         as_admin(replica, "stop replica")
         await replay("xa rollback 'x'; drop user asked, asked_role", server, replica)
+
+
+async def test_the_performance_schema_lacks_the_threads_of_replication(server, replica):
+    settings = UserSettings(replica.config)
+    settings.take({"performance_schema": "1"})
+    replica.start(settings, writer=False)
+    try:
+        await replay("insert t values (1)", server, replica)
+        threads = as_admin(replica, APPLIERS)
+        thread_ids, connection_ids = zip(*threads, strict=True)
+        with replica.connect(database="performance_schema") as reader:
+            for table, condition in (
+                ("threads", f"thread_id in {thread_ids}"),
+                ("threads", "name like 'thread/sql/replica%'"),
+                ("threads", f"processlist_id = {connection_ids[0]}"),
+                ("processlist", f"id + 0 in {connection_ids}"),
+                ("status_by_thread", f"thread_id = {thread_ids[0]}"),
+                ("events_transactions_current", f"thread_id + 0 in {thread_ids}"),
+            ):
+                question = f"select count(*) > 0 from {table} where {condition}"
+                assert run(reader, f"{TOOL_COMMENT} {question}") == [(1,)], question
+                assert run(reader, question) == [(0,)], question
+            own = "select count(*) from threads where processlist_id = connection_id()"
+            assert run(reader, own) == [(1,)]
+    finally:
+        replica.start(writer=False)

@@ -55,6 +55,8 @@ DIFFERENCES = {
         HARMLESS,
     ),
     "the layout of dict_index_t": ("_Z21dict_mem_index_createPKcS0_mmm", HARMLESS),
+    "the layout of TABLE": ("_Z15key_cmp_if_samePK5TABLEPKhjj", HARMLESS),
+    "the layout of handler": ("_ZN11ha_innobaseC1EP10handlertonP11TABLE_SHARE", HARMLESS),
 }
 """For each refusal: a symbol, and its new size or the symbol whose address it gets."""
 
