@@ -17,7 +17,7 @@ from hypothesis.stateful import run_state_machine_as_test
 
 from boreal.errors import Internal
 from boreal.observability import logs
-from tests.support.seeds import play_seeds
+from tests.support.seed_lists import play_seeds
 from tests.unit.control_plane.test_coordinator_at_random import ControlPlaneLife
 
 _SETTINGS = hypothesis.settings(

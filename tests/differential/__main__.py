@@ -16,7 +16,7 @@ from tests.differential.disturbances import OVERLAPS
 from tests.differential.fleets import DEPLOYMENTS, LocalFleet
 from tests.differential.oracle import Size
 from tests.differential.seeds import Player
-from tests.support.seeds import seeds_of
+from tests.support.seed_lists import seeds_of
 
 
 def _parse_steps(words, operations):

@@ -10,7 +10,7 @@ import sys
 from boreal.errors import Internal
 from tests.support.quorum.parts import Violation
 from tests.support.quorum.simulator import run_fleet_seed
-from tests.support.seeds import seeds_of
+from tests.support.seed_lists import seeds_of
 
 _PROGRESS_SEEDS = 1000
 

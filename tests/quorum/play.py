@@ -16,7 +16,7 @@ from boreal.errors import Internal
 from tests.support.quorum.parts import Violation
 from tests.support.quorum.replica import run_replica_seed
 from tests.support.quorum.simulator import Simulation, run_fleet_seed, run_seed
-from tests.support.seeds import play_seeds
+from tests.support.seed_lists import play_seeds
 
 ACTIONS = 600
 RUNS = {"volume": run_seed, "membership": run_fleet_seed, "replica": run_replica_seed}

@@ -8,7 +8,7 @@ import sys
 from boreal.errors import Internal
 from tests.support.quorum.parts import Violation
 from tests.support.quorum.regions import run_global_seed
-from tests.support.seeds import play_seeds
+from tests.support.seed_lists import play_seeds
 
 
 def play(seed: int) -> tuple[int, str, str]:

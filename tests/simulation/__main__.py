@@ -25,7 +25,7 @@ from tests.simulation import run
 from tests.simulation.mutations import MUTATIONS
 from tests.simulation.scenario import of_seed
 from tests.simulation.stories import SCRIPTS, STORIES
-from tests.support.seeds import seeds_of
+from tests.support.seed_lists import seeds_of
 
 _LAST_LINES = 30
 _LISTED_SEEDS = 20

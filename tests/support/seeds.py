@@ -1,35 +1,26 @@
-"""The lists of seeds that the simulators take, and a pool that plays them."""
+"""The seeds and samples of tests with many cases: a few for CI, and more for `make long`."""
 
-import hashlib
-from concurrent.futures import ProcessPoolExecutor
+from __future__ import annotations
 
-_SHOWN = 20
+import os
+import random
+from collections.abc import Sequence
 
+import pytest
 
-def seeds_of(text):
-    """Read numbers and ranges, with commas between."""
-    for word in text.split(","):
-        first, _, last = word.partition("-")
-        yield from range(int(first), int(last or first) + 1)
+SEED_VARIABLE = "BOREAL_TEST_SEED"
 
 
-def play_seeds(text, play):
-    """Play the seeds of `text` on all cores, and return an exit status: 1 if any has failed.
+def seeds(count: int, *, long: int) -> list[object]:
+    """Parameters from 0 to below `long`. Those from `count` on are marked `long`."""
+    more = (pytest.param(seed, marks=pytest.mark.long) for seed in range(count, long))
+    return [*range(count), *more]
 
-    `play` takes a seed, and returns it with a digest and a failure, one of which is empty. The
-    workers import it, which they cannot do from a package's `__main__`.
+
+def sample[Case](name: str, cases: Sequence[Case], count: int = 1) -> list[Case]:
+    """`count` of the cases, chosen by `name` and BOREAL_TEST_SEED; every case if that is `all`.
+
+    `make long` passes the commit as the seed, so that each run tries other cases.
     """
-    seeds = list(seeds_of(text))
-    whole, found = hashlib.sha256(), []
-    with ProcessPoolExecutor() as by:
-        for number, (seed, ended, wrong) in enumerate(by.map(play, seeds, chunksize=16), start=1):
-            whole.update(ended.encode())
-            if wrong:
-                found.append(seed)
-                print(f"seed {seed}: {wrong}")
-            elif len(seeds) <= _SHOWN:
-                print(f"seed {seed}: {ended}")
-            if number % 1000 == 0:
-                print(f"{number} of {len(seeds)}")
-    print(f"{len(seeds)} seeds, {len(found)} with a breach; digest {whole.hexdigest()[:12]}")
-    return 1 if found else 0
+    seed = os.environ.get(SEED_VARIABLE, "")
+    return list(cases) if seed == "all" else random.Random(f"{seed}/{name}").sample(cases, count)

@@ -13,7 +13,7 @@ from boreal.engines.postgres.installation import Content, Installation, rewritte
 from boreal.errors import BadUsage
 from boreal.system import libraries
 
-_LIBRARIES: Final = (
+LIBRARIES: Final = (
     *("hypopg", "pg_cron", "pg_hint_plan", "pg_partman_bgw"),
     *("pg_repack", "pgaudit", "wal2json"),
 )
@@ -27,7 +27,7 @@ def files(installation: Installation, into: Path) -> dict[str, Content]:
     """
     major = installation.major.number
     found: dict[str, Content] = {}
-    for name in _LIBRARIES:
+    for name in LIBRARIES:
         place = f"{installation.modules}/{name}.so"
         if (installation.home / place).exists():
             continue

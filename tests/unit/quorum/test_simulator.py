@@ -26,7 +26,7 @@ from tests.quorum.play import play
 from tests.support.quorum.parts import Violation
 from tests.support.quorum.rules import Rules
 from tests.support.quorum.simulator import run_seed
-from tests.support.seeds import seeds_of
+from tests.support.seed_lists import seeds_of
 
 SEEDS = 3000
 """Far more than any of them needs."""

@@ -77,7 +77,7 @@ APPLIERS = """select thread_id, processlist_id from performance_schema.threads
     where name like 'thread/sql/replica%'"""
 OWN_COLUMNS = {"update_time"}
 OWN_VARIABLES = re.compile(
-    r".*(dir|_path|_file|_basename|_index|port)|ssl_.*|server_(id|uuid)|innodb_read_only"
+    r".*(dir|_path|_file|_basename|_index|port)|ssl_.*|server_(id|uuid)|socket|innodb_read_only"
     r"|event_scheduler|(replica|slave)_parallel_workers|sync_relay_log"
     r"|require_secure_transport"  # the fixtures differ in it
 )
