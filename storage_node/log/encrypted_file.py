@@ -197,6 +197,8 @@ class EncryptedSegmentFile:
     Invariant: `durable` is the tail of the last successful sync; the next goes to the other slot.
     """
 
+    can_hand_over = True
+
     def __init__(self, path: Path, start: Lsn, cipher: VolumeCipher) -> None:
         """Open an existing file. CorruptData if it has no valid tail."""
         self.path = path

@@ -9,9 +9,11 @@ The file has its full length from the start, but is sparse: it takes space as it
 idle volume costs little, and no commit needs a whole segment's space on each of six nodes.
 
 Bytes are written and synced first, and the tail word moves afterwards. So a killed process leaves
-exactly what it acknowledged. The sidecar is synced only when the segment is full. After a power
-failure it may lag behind the bytes but never lead them, and the WAL beyond it is verified by its
-record CRCs (storage_node.log.tail).
+exactly what it acknowledged. Most appends do not sync the sidecar. After a power failure it may lag
+behind the bytes but never lead them, and the WAL beyond it is verified by its record CRCs
+(storage_node.log.tail). It is synced when the segment is full, and with each append to the
+*continuation*: the rest of a record that began in an earlier file. That record's CRC may be out of
+reach, because the earlier file may be deleted or may never have been on this node.
 
 Bytes past the tail word may exist only in the page cache, after a failed fsync (storage_node.disk).
 So opening the file rewrites those that are kept and frees the rest.
@@ -51,6 +53,12 @@ _HEADER_BYTES = 64
 _SIDECAR_BYTES = _HEADER_BYTES + 4 * SEGMENT_PAGES
 _MAGIC_WORD, _START_WORD, _TAIL_WORD = range(3)
 
+WAL_PAGE_HEADER = struct.Struct("<HHIQI4x")
+"""PostgreSQL's XLogPageHeaderData: magic, flags, timeline, LSN, and the bytes left of a record."""
+FIRST_IS_CONTRECORD = 0x0001
+LONG_HEADER_BYTES = 40
+"""The size of the header of a segment's first page."""
+
 
 class Tail(NamedTuple):
     """How far a segment file is filled, and the CRC-32C of its last, partial page (0: none)."""
@@ -69,6 +77,18 @@ def sidecar_path(directory: Path, start: Lsn) -> Path:
     timeline.
     """
     return directory / f"{segment_suffix(start)}.crc"
+
+
+def continuation_end(data: bytes) -> int:
+    """The offset in a WAL file at which its first header, and the record that continues there, end.
+
+    `data` is the file's beginning. The offset lies past the file if the record does.
+    """
+    _, flags, _, _, length = WAL_PAGE_HEADER.unpack_from(data.ljust(LONG_HEADER_BYTES, b"\0"))
+    remaining: int = length if flags & FIRST_IS_CONTRECORD else 0
+    on_later_pages = max(LONG_HEADER_BYTES + remaining - PAGE_BYTES, 0)
+    later_pages = -(-on_later_pages // (PAGE_BYTES - WAL_PAGE_HEADER.size))
+    return LONG_HEADER_BYTES + remaining + later_pages * WAL_PAGE_HEADER.size
 
 
 def page_is_intact(page: bytes, number: int, crcs: Sequence[int], tail: Tail) -> bool:
@@ -132,6 +152,15 @@ class Sidecar:
     def tail(self, tail: Tail) -> None:
         self._words[_TAIL_WORD] = tail.filled_bytes << 32 | tail.crc
 
+    def clear_past_tail(self) -> None:
+        """Zero the CRCs of the pages that are not full.
+
+        After a power failure, a later tail word may be on disk without its pages' CRCs. A zero is
+        then known to be unwritten, while the CRC of former WAL would make its page look damaged.
+        """
+        at = _HEADER_BYTES + self.tail.filled_bytes // PAGE_BYTES * self.crcs.itemsize
+        self._bytes[at:] = bytes(_SIDECAR_BYTES - at)
+
     def sync(self) -> None:
         """Sync the checksum file. After an OSError, the next sync writes all of it."""
         try:
@@ -165,6 +194,7 @@ class SegmentFile:
         self.descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
         self.filled_bytes, self._crc = sidecar.tail
         self._written_bytes = self._zeroed_bytes = self.filled_bytes
+        self._continuation_end = self._read_continuation_end()
 
     @classmethod
     def create(cls, directory: Path, timeline: Timeline, start: Lsn) -> Self:
@@ -203,6 +233,14 @@ class SegmentFile:
             sidecar.tail = Tail(0, 0)
         return cls(path, start, sidecar)
 
+    def _read_continuation_end(self) -> int:
+        return continuation_end(os.pread(self.descriptor, LONG_HEADER_BYTES, 0))
+
+    @property
+    def can_hand_over(self) -> bool:
+        """Whether the continuation is complete, so that C may append. C never syncs the sidecar."""
+        return self.filled_bytes >= self._continuation_end
+
     def hand_over(self, state: AppendState) -> None:
         """Put the write position and the checksums into `state`, for C to append."""
         state.sidecar, state.crc = self.sidecar.address, self._crc
@@ -227,6 +265,8 @@ class SegmentFile:
         end = self.filled_bytes + len(data)
         self._written_bytes = max(self._written_bytes, end)
         write_all(self.descriptor, data, self.filled_bytes)
+        if self.filled_bytes < LONG_HEADER_BYTES:
+            self._continuation_end = self._read_continuation_end()
         if end > self._zeroed_bytes and len(data) < ZEROS_AHEAD_BYTES:
             ahead = -end % ZEROS_AHEAD_BYTES
             with suppress(OSError):  # it reads as zeros in any case
@@ -257,8 +297,9 @@ class SegmentFile:
 
     def publish(self) -> None:
         """Make the synced bytes visible to readers. After an OSError, `withdraw` them."""
+        is_continuation = self.durable.filled_bytes < self._continuation_end
         self.sidecar.tail = self.mark()
-        if self.filled_bytes == WAL_SEGMENT_BYTES:
+        if is_continuation or self.filled_bytes == WAL_SEGMENT_BYTES:
             self.sidecar.sync()
 
     @property
@@ -296,6 +337,7 @@ class SegmentFile:
         self.filled_bytes, self._crc = first, 0
         self._update_checksums(data[first:filled_bytes])
         self.sidecar.tail = self.mark()
+        self.sidecar.clear_past_tail()
         self.sidecar.sync()
         self._written_bytes = self._zeroed_bytes = self.filled_bytes
 
@@ -318,6 +360,7 @@ class SegmentFile:
         if kept_bytes and not page_is_intact(page, number, self.sidecar.crcs, self.sidecar.tail):
             crc ^= 0xFFFFFFFF  # a damaged page must not look intact afterwards
         self.withdraw(Tail(filled_bytes, crc))
+        self.sidecar.clear_past_tail()
         write_all(self.descriptor, bytes(self._written_bytes - filled_bytes), filled_bytes)
         os.fdatasync(self.descriptor)
         self.sidecar.sync()
@@ -330,7 +373,7 @@ class SegmentFile:
         self.close()
 
     def finish(self) -> None:
-        """Sync the checksum file, which is otherwise synced only when the WAL file is full."""
+        """Sync the checksum file, which most appends do not."""
         self.sidecar.sync()
 
     def close(self) -> None:

@@ -9,16 +9,20 @@ It uses three kinds of evidence:
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from boreal.types import PAGE_BYTES, Lsn
-from storage_node.log.segment_file import SEGMENT_PAGES, Tail, page_is_intact
+from storage_node.log.segment_file import (
+    FIRST_IS_CONTRECORD,
+    LONG_HEADER_BYTES,
+    SEGMENT_PAGES,
+    WAL_PAGE_HEADER,
+    Tail,
+    continuation_end,
+    page_is_intact,
+)
 
-_PAGE_HEADER = struct.Struct("<HHIQI")
-_LONG_HEADER_BYTES = 40
-_FIRST_IS_CONTRECORD = 0x0001
 _ZEROS = bytes(64 * 1024)
 
 LastRecordEnd = Callable[[bytes, Lsn], Lsn | None]
@@ -67,6 +71,8 @@ def prove_tail(images: Sequence[SegmentImage], last_record_end: LastRecordEnd) -
     if _goes_on(images, end):
         data = b"".join(image.data for image in images)
         anchor = _page_with_record_start(data, end_page, set(damaged))
+        if anchor is None:
+            anchor = _page_with_synced_continuation(images, end_page)
         if anchor is not None:
             start = anchor * PAGE_BYTES
             end = max(end, last_record_end(data[start:], Lsn(origin + start)) or end)
@@ -124,6 +130,16 @@ def _goes_on(images: Sequence[SegmentImage], end: int) -> bool:
     return False
 
 
+def _page_with_synced_continuation(images: Sequence[SegmentImage], page: int) -> int | None:
+    """The first page of the WAL file with `page`, if the sidecar covers the record that continues
+    into that file. Decoding passes over that record, and verifies those after it.
+    """
+    number = page // SEGMENT_PAGES
+    image = images[number]
+    is_synced = continuation_end(image.data) <= image.tail.filled_bytes
+    return number * SEGMENT_PAGES if is_synced else None
+
+
 def _page_with_record_start(data: bytes, page: int, damaged: set[int]) -> int | None:
     """The nearest page at or before `page` from which records can be decoded.
 
@@ -134,10 +150,10 @@ def _page_with_record_start(data: bytes, page: int, damaged: set[int]) -> int | 
     for number in range(page, -1, -1):
         if number in damaged:
             return None
-        magic, info, _, _, remaining = _PAGE_HEADER.unpack_from(data, number * PAGE_BYTES)
-        continued = info & _FIRST_IS_CONTRECORD
+        magic, info, _, _, remaining = WAL_PAGE_HEADER.unpack_from(data, number * PAGE_BYTES)
+        continued = info & FIRST_IS_CONTRECORD
         if magic and (
-            not continued or (number < page and remaining < PAGE_BYTES - _LONG_HEADER_BYTES)
+            not continued or (number < page and remaining < PAGE_BYTES - LONG_HEADER_BYTES)
         ):
             return number
     return None

@@ -96,6 +96,10 @@ class LogFile(AppendableFile, Protocol):
     path: Path
 
     @property
+    def can_hand_over(self) -> bool:
+        """Whether the next append may be left to C."""
+
+    @property
     def durable(self) -> Any:
         """The write position as of the last `publish`."""
 
@@ -224,10 +228,11 @@ class VolumeLog:
     def last_file(self) -> AppendableFile | None:
         """The open file for the next append, for the C fast path.
 
-        None unless everything written is durable.
+        None unless everything written is durable, and the file can be handed over.
         """
         is_settled = self.written == self.end and not self._truncating and len(self._files) == 1
-        return self._files.get(wal_segment_start(self.end)) if is_settled else None
+        file = self._files.get(wal_segment_start(self.end)) if is_settled else None
+        return file if file is not None and file.can_hand_over else None
 
     def path_of(self, start: Lsn) -> Path | None:
         """The path of the WAL file that begins at `start`; None if it is not kept."""

@@ -11,18 +11,24 @@ import random
 import shutil
 from collections.abc import Callable
 from dataclasses import replace
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
 
 from boreal.engines.postgres.engine import ENGINE
 from boreal.errors import BelowLogStart, BeyondLog, CorruptWal, LogGap, MalformedRequest
+from boreal.rpc.edge import volume_ref
+from boreal.rpc.frames import frame
+from boreal.rpc.generated import storage_pb2
 from boreal.system.accounts import Account
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn
 from storage_node.log.log_reader import LogReader
 from storage_node.log.segment import Segment
+from storage_node.log.segment_file import Sidecar
 from storage_node.log.wal_page_headers import check_wal_pages
 from tests.support.stock_postgres import laid_out
+from tests.support.storage_node.node_process import VOLUME
 from tests.support.storage_node.segment_kit import (
     Wal,
     append,
@@ -33,6 +39,7 @@ from tests.support.storage_node.segment_kit import (
     reopened,
     sidecar_file,
 )
+from tests.support.wal_builder import WalBuilder, body
 
 
 @pytest.fixture(scope="module")
@@ -152,6 +159,48 @@ def test_after_a_power_failure_half_a_sidecar_is_no_damage(segment: Segment, wal
     assert again.state.scl in wal.record_ends
     assert_serves(again, wal, again.state.scl)
     assert not again.failure
+
+
+@pytest.mark.parametrize("continued_bytes", [100, 3 * PAGE_BYTES])
+def test_after_a_power_failure_a_wal_that_begins_inside_a_record_is_kept(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, continued_bytes: int
+) -> None:
+    """As after garbage collection, a rebuild or a restore. Only synced checksums survive."""
+    start = Lsn(2 * WAL_SEGMENT_BYTES)
+    log = WalBuilder(start - PAGE_BYTES)
+    ends = [log.add(21, 0, body(b"x" * size))[1] for size in (PAGE_BYTES + continued_bytes, 50, 50)]
+    segment, synced = new_segment(tmp_path, start), []
+    monkeypatch.setattr(Sidecar, "sync", lambda sidecar: synced.append(sidecar._map[:]))
+    for at, end in pairwise([start, start + 8, start + 64, *ends]):
+        data = bytes(log.data[at - log.start : end - log.start])
+        request = storage_pb2.AppendRequest(volume=volume_ref(VOLUME, 1), start_lsn=at, data=data)
+        if segment.append_frame(frame(request.SerializeToString()), 1 << 62) is None:
+            segment.stage(1, at, data, 0)
+            segment.flush()
+    assert segment.appends == 2, "C takes over after the first record"
+    change(sidecar_file(segment, start), 0, synced[-1])
+    assert reopened(segment).reader.read(start, log.end) == log.data[PAGE_BYTES:]
+
+
+@pytest.mark.parametrize("discarded_by", ["truncation", "recovery"])
+def test_after_a_power_failure_the_checksums_of_discarded_wal_are_no_damage(
+    segment: Segment, wal: Wal, discarded_by: str
+) -> None:
+    """The sidecar's header reached the disk; the new WAL's checksums did not."""
+    cut, end = wal.record_ends[0], Lsn(wal.record_ends[0] + 100_003)
+    append(segment, wal, cut)
+    other = WalBuilder(cut)
+    other.add(21, 0, body(bytes(200_000)))
+    segment.stage(1, cut, bytes(other.data), 0)
+    if discarded_by == "recovery":
+        segment = reopened(segment)  # the record does not link to its predecessor
+    segment.adopt(wal.second.last.epoch, wal.first.extended(wal.second.last.epoch, cut))
+    checksums = sidecar_file(segment, cut).read_bytes()[64:]
+    append(segment, wal, end, epoch=2)
+    change(sidecar_file(segment, cut), 64, checksums)
+    again = reopened(segment)
+    assert not again.failure
+    assert_serves(again, wal, wal.record_ends[bisect.bisect_right(wal.record_ends, end) - 1])
 
 
 def test_a_missing_sidecar_is_rebuilt_from_the_records(segment: Segment, wal: Wal) -> None:
