@@ -311,7 +311,8 @@ class PageStore:
             for listed in files:
                 sync_file(images.files.path(listed.number))
             images.database.flush()
-        sync_directory(self._path)
+        for directory in (self._path, self.directory, self.directory.parent):
+            sync_directory(directory)
         body = _MARKER.pack(0, lsn, len(self._sizes), self._page_count)[4:]
         scratch = self._marker_path.with_suffix(".new")
         with scratch.open("wb") as file:

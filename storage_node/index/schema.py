@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 import lmdb
 
 from boreal.observability import logs
+from boreal.system.files import sync_directory
 from boreal.types import Lsn
 from storage_node.index.database import Database
 from storage_node.index.image_store import FILES_TABLE
@@ -65,11 +66,18 @@ def layer_rows(transaction: Any, table: Any) -> list[tuple[Lsn, Lsn]]:
 
 
 def open_database(path: Path) -> Database | None:
-    """Open or create the database of the index at `path`; None if it is damaged."""
+    """Open or durably create the database of the index at `path`; None if it is damaged."""
     for directory in (path.parent, path):  # never the volume's, which a drop may have taken away
         directory.mkdir(exist_ok=True)
+        sync_directory(directory.parent)
     try:
-        return Database(path, (*TABLE_NAMES, FILES_TABLE))
+        database = Database(path, (*TABLE_NAMES, FILES_TABLE))
     except lmdb.Error as error:
         _log.warning("page index does not open", path=str(path), error=str(error))
         return None
+    try:
+        sync_directory(path)  # LMDB syncs its file, but not the name
+    except OSError:
+        database.close()
+        raise
+    return database

@@ -112,6 +112,8 @@ class BranchDirectory:
             os.link(sidecar_path(source, segment), sidecar_path(target, segment))
         if end != partial:
             self._copy(partial, end)
+        else:  # a copy syncs the directory
+            sync_directory(target)
 
     def _copy(self, begin: Lsn, end: Lsn) -> None:
         """Copy the WAL [begin, end) into a new file; `begin` is a segment boundary."""

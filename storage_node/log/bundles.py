@@ -142,10 +142,11 @@ class BundleStore:
 
     @classmethod
     def create(cls, directory: Path, cipher: VolumeCipher = NO_CIPHER) -> Self:
-        """Make an empty store."""
+        """Make an empty store. The caller syncs the parent of `directory`."""
         store = cls(directory, cipher)
         store._contents.mkdir(parents=True)
         store._manifests.mkdir()
+        sync_directory(directory)
         return store
 
     @property
