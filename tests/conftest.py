@@ -14,7 +14,12 @@ from boreal.engines import locales
 from boreal.local.ports import PORTS_VARIABLE
 from boreal.model import like_aurora
 
-pytest_plugins = ["tests.support.fixture_time", "tests.support.incidents", "tests.support.shuffle"]
+pytest_plugins = [
+    "tests.support.fixture_time",
+    "tests.support.incidents",
+    "tests.support.sanitized_engines",
+    "tests.support.shuffle",
+]
 
 # How long something takes says more about who else uses the machine than about the code.
 settings.register_profile(

@@ -23,6 +23,7 @@ from compute_node.engines.mysql.server.session import Session
 from compute_node.engines.mysql.server.user_settings import UserSettings
 from tests.support.mysql_server import mysql_binaries
 from tests.support.ports import free_ports
+from tests.support.sanitized_engines import sanitizer_environment
 from tests.support.waiting import TIMEOUT_S, until
 from tests.unit.shared.test_iam_token import KEY, SECRET
 
@@ -51,7 +52,7 @@ class PreparedMysql:
             options = configuration.write_configuration(config, self.binaries, short, writer=writer)
             process = self._process = subprocess.Popen(
                 [self.binaries.tool("mysqld"), f"--defaults-file={options}"],
-                env=self.binaries.environment(_OVERWRITE_FREED),
+                env=self.binaries.environment(_OVERWRITE_FREED | sanitizer_environment()),
                 stdout=output,
                 stderr=output,
                 cwd="/",

@@ -44,7 +44,7 @@ def run_sanitized(
 
     `also` names a second library to build, which `call` finds in `other`.
     """
-    runtimes = [_runtime(each) for each in _RUNTIMES[sanitizers]]
+    runtimes = [runtime(each) for each in _RUNTIMES[sanitizers]]
     loads = [
         f"{variable} = ctypes.CDLL({str(_build(each, sanitizers))!r})"
         for variable, each in (("library", name), ("other", also))
@@ -80,7 +80,8 @@ def _build(name: str, sanitizers: str) -> Path:
     return built
 
 
-def _runtime(name: str) -> str:
+def runtime(name: str) -> str:
+    """The path of a sanitizer's runtime library."""
     found = subprocess.run(
         [*compiler(), f"-print-file-name={name}"], check=False, capture_output=True, text=True
     )

@@ -25,6 +25,7 @@ from boreal.concurrency.waiting import wait_until
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.engines.postgres.installation import BUNDLED
 from boreal.types import WAL_SEGMENT_BYTES, Lsn, PageKey, parse_lsn
+from tests.support.sanitized_engines import sanitizer_environment
 from tests.support.waiting import TIMEOUT_S
 
 _PORT = "5432"  # only names the socket file
@@ -117,7 +118,9 @@ class StockPostgres:
         with self._log.open("ab") as log:
             self._process = subprocess.Popen(
                 [self.engine.tool("postgres"), "-D", self.data, *options],
-                env=self.engine.environment(self._environment),
+                env=self.engine.environment(
+                    sanitizer_environment() | dict(self._environment or {})
+                ),
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
