@@ -68,7 +68,7 @@ ASK_CLUSTER = $(IN_STACK) <deploy/ask_cluster.py python3 -
 AUTHORITY = --authority="$(abspath $(SECRETS))/tls/ca.crt"
 
 .PHONY: test presubmit durations test-all test-unit test-integration test-e2e test-safety test-monitoring test-imports test-backups test-regions test-serverless test-versions test-zero-etl test-fleet test-packaging test-kubernetes
-.PHONY: install setup constraints lock-engines up down global-up global-down long long-status coverage chaos lab lab-mysql simulate differential oracle check format bench bench-mysql soak failover lag readers proto clean
+.PHONY: install setup constraints lock-engines up down global-up global-down long long-status coverage chaos lab lab-mysql simulate differential oracle sanitizers check format bench bench-mysql soak failover lag readers proto clean
 .PHONY: _install-core _install-dependencies _install-package _install-bytecode _install-engine _start-extras _download-builds
 .PHONY: image kubernetes wheels secrets compose-start compose-up compose-clone compose-down containers
 .PHONY: help docs conformance arm large-volume compose-global-up compose-global-down
@@ -266,6 +266,13 @@ large-volume: setup  ## caches, space and background work at a size, with thin p
 
 oracle: setup      ## redo against PostgreSQL, many seeds of random SQL (SEEDS=1,2,3 POSTGRES=18.6)
 	@BOREAL_REDO_POSTGRES=$(or $(POSTGRES),bundled) BOREAL_REDO_SEEDS=$(SEEDS) $(BIN)/python -m pytest $(ORACLE) -q
+
+SANITIZED_TESTS := tests/differential tests/e2e/fleet/test_full_disk.py \
+	$(addprefix tests/integration/compute_node/,test_commit_wait.py test_group_commit.py) \
+	$(addprefix tests/e2e/availability/,test_durability.py test_failover.py) \
+	$(addprefix tests/e2e/mysql/,test_writer.py test_readers.py)
+sanitizers: setup  ## the differential test, commits, full disks and failovers under ASan and UBSan (ARGS="-m long")
+	@$(PYTEST) --sanitize $(SANITIZED_TESTS) $(ARGS)
 
 arm: setup         ## the storage node, redo and a fleet on 64-bit Arm, emulated if need be (ARGS=--compile-only)
 	@$(BIN)/python build_support/arm.py $(ARGS)
