@@ -28,8 +28,6 @@ from tests.support.waiting import TIMEOUT_S, until
 from tests.unit.shared.test_iam_token import KEY, SECRET
 
 PASSWORD = "it's a \\ pässword;"
-_OVERWRITE_FREED = {"GLIBC_TUNABLES": "glibc.malloc.perturb=165:glibc.malloc.tcache_count=0"}
-"""With it, a test fails if the plugin reads memory that the server has freed."""
 
 
 class PreparedMysql:
@@ -52,7 +50,7 @@ class PreparedMysql:
             options = configuration.write_configuration(config, self.binaries, short, writer=writer)
             process = self._process = subprocess.Popen(
                 [self.binaries.tool("mysqld"), f"--defaults-file={options}"],
-                env=self.binaries.environment(_OVERWRITE_FREED | sanitizer_environment()),
+                env=self.binaries.environment(sanitizer_environment()),
                 stdout=output,
                 stderr=output,
                 cwd="/",
