@@ -78,13 +78,15 @@ def test_the_server_has_every_value_of_the_default_group(request, clusters, majo
     assert {"max_connections", "max_prepared_transactions", "wal_level"} <= reported.keys()
 
     pages = rds.get_paginator("describe_db_parameters").paginate(DBParameterGroupName=group)
-    assert _values(pages.search("Parameters")) == reported
-    for call in (
-        "describe_engine_default_cluster_parameters",
-        "describe_engine_default_parameters",
+    of_instances = _values(pages.search("Parameters"))
+    assert of_instances.items() < reported.items()
+    assert {"max_connections", "rds.force_ssl"} & of_instances.keys() == {"max_connections"}
+    for call, expected in (
+        ("describe_engine_default_cluster_parameters", reported),
+        ("describe_engine_default_parameters", of_instances),
     ):
         pages = rds.get_paginator(call).paginate(**family, MaxRecords=100)
-        assert _values(pages.search("EngineDefaults.Parameters")) == reported
+        assert _values(pages.search("EngineDefaults.Parameters")) == expected
 
 
 @pytest.mark.parametrize("mode", [pytest.param("aurora", marks=pytest.mark.conforms), "plain"])
