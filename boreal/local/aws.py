@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from boreal.errors import BadUsage
+from boreal.local.allocation import ports_here
 from boreal.local.cluster import ClusterConfig
 from boreal.local.ports import free_ports, is_free
 from boreal.local.process_record import ProcessState, look
@@ -195,7 +196,7 @@ def configure(config: ClusterConfig, *, runs: bool) -> AwsService:
     if port is None:
         _copy_options_of_peers(fleet)
     if port is None or not (runs or is_free(port) or _peer_runs(fleet)):
-        (port,) = free_ports(1)
+        (port,) = free_ports(1, avoid=ports_here(config))
     elif found is not None:
         return found
     configure_as(fleet, port, None)

@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 
 from boreal.errors import BadUsage, NotNow, ProcessFailed
 from boreal.local import init_progress
+from boreal.local.allocation import ports_here
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import control_plane_runs
 from boreal.local.ports import free_ports, is_free
@@ -104,7 +105,7 @@ def start(config: ClusterConfig, rehearsal: Rehearsal) -> PrivateEndpoints:
     def is_unused(port: int) -> bool:
         return all(is_free(port, host) for host in hosts.every)
 
-    (port,) = free_ports(1, avoid=(rehearsal.metrics_port,), free=is_unused)
+    (port,) = free_ports(1, avoid={rehearsal.metrics_port, *ports_here(config)}, free=is_unused)
     report = _spawn(config, _command_line(config, rehearsal, f"--port={port}"))
     writer, reader = report["writer"], report["reader"]
     variables = {}

@@ -14,6 +14,7 @@ from boreal.client.control import connect
 from boreal.engines import POSTGRES, locales
 from boreal.errors import BadUsage
 from boreal.local import cluster
+from boreal.local.allocation import ports_here
 from boreal.local.command_lines import check_name
 from boreal.local.ports import free_ports
 from boreal.local.processes import LocalProcesses
@@ -269,7 +270,7 @@ class Cluster:
         """
         if not stale_dns_s >= 0:
             raise BadUsage("stale_dns_s must be 0 or more")
-        (metrics_port,) = free_ports(1)
+        (metrics_port,) = free_ports(1, avoid=ports_here(self._config(name)))
         behaviour = rehearsal.Rehearsal(
             stale_dns_s=stale_dns_s,
             silent=silent,

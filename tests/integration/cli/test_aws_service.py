@@ -10,8 +10,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from boreal.errors import BadUsage
 from boreal.local import aws
-from boreal.local.ports import LOOPBACK, accepts
+from boreal.local.ports import LOOPBACK, PORTS_VARIABLE, accepts
 from boreal.local.processes import LocalProcesses
 from boreal.operations.aws import serve
 
@@ -44,3 +45,10 @@ def test_the_port_changes_only_if_another_program_has_it(config, processes):
         moved = serve(config)
     assert moved.port != first.port
     assert accepts(moved.port)
+
+
+def test_it_leaves_a_stopped_process_its_port(config, monkeypatch):
+    port = config.fleet.control_port
+    monkeypatch.setenv(PORTS_VARIABLE, f"{port}-{port}")
+    with pytest.raises(BadUsage, match="no 1 free ports"):
+        aws.configure(config, runs=False)
