@@ -316,8 +316,9 @@ services:
     <<: *service
     extends: {file: docker-compose.addresses.yml, service: "aws-${BOREAL_ADDRESSES:-all}"}
     container_name: ${BOREAL_PREFIX-}aws
-    command: [aws_api, --master-key=/etc/boreal/master.key]
+    command: [aws_api]
     environment:
+      BOREAL_MASTER_KEY: /etc/boreal/master.key
       BOREAL_CONTROL: ${BOREAL_PREFIX-}control:7000
       BOREAL_TLS_DIR: /etc/boreal/tls
       BOREAL_DEFAULT_BUILDS:

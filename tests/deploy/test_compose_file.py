@@ -102,6 +102,8 @@ def test_a_process_takes_its_environment(
     assert options["host"] == "0.0.0.0"
     assert options["tls_dir"] == tmp_path / "etc/boreal/tls"
     assert options["metrics_port"] == 9101
+    if "/etc/boreal/master.key" in mounted:
+        assert options["master_key"] == tmp_path / "etc/boreal/master.key"
     if module == "compute_node":
         assert {f"{host}:54320" for host in PUBLISHED.values()} <= set(options["known_as"])
     assert {path for path in mounted if path.startswith("/etc/")} <= set(told.values())

@@ -148,7 +148,8 @@ def test_the_component_makes_the_first_cluster_a_mysql_one(with_mysql):
     told = {pod.component for pod in with_mysql.pods if pod.environment.get("BOREAL_ENGINE")}
     assert told == {"control", "compute"}
     assert sql_ports(with_mysql) == [("mysql", 3306)] * 2
-    assert with_mysql.one("aws").arguments[-1] == "--endpoint=boreal-writer:3306"
+    endpoints = [x for x in with_mysql.one("aws").arguments if x.startswith("--endpoint=")]
+    assert endpoints[-1] == "--endpoint=boreal-writer:3306"
 
 
 @pytest.mark.parametrize(("engine", "port"), [("postgres", 5432), ("mysql", 3306)])
