@@ -377,7 +377,8 @@ def test_after_a_schema_change_or_a_backtrack_only_abort_works(fleet, source, na
     _, record = destination.unfinished()
     notes = {key: text for key, text in record.notes.items() if key != "role digests"}
     store(destination, replace(record, notes=notes))  # as releases before 2.0 did
-    assert "--abort`, and import again" in fleet.boreal("import", name, "--finish", check=False)
+    refusal = fleet.boreal("import", name, "--finish", check=False)
+    assert f"--abort --data-dir {fleet.directory}`, and import again" in refusal
     store(destination, record)
     assert import_json(fleet, name)["problems"] == []
     source.server.run("cluster t using t_pkey", database=name)
@@ -462,7 +463,8 @@ def test_drop_says_how_to_clean_up_a_source_that_is_down(fleet, source, name, sm
     fleet.boreal("import", name, "--from", small, "--yes")
     source.server.stop()
     try:
-        assert "--abort` when the" in fleet.boreal("import", name, "--abort", "--yes", check=False)
+        refusal = fleet.boreal("import", name, "--abort", "--yes", check=False)
+        assert f"--abort --data-dir {fleet.directory}` when the" in refusal
         said = fleet.boreal("drop", name, "--yes")
     finally:
         source.server.start()
