@@ -14,7 +14,7 @@ import botocore
 
 from boreal.observability import logs
 
-COMPLETE: Final = "1.45.15"
+COMPLETE: Final = "1.45.16"
 """The botocore version whose models have all that Boreal serves, as in constraints.txt."""
 
 
