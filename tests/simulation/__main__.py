@@ -86,7 +86,8 @@ def seeds(numbers, script, log, mutation):
     """Play the scenarios of the seeds NUMBERS, such as 1-100,500, and shrink the first failure."""
     scenarios = [_scenario(seed, script, mutation) for seed in numbers]
     if log:
-        sys.exit(any([tell(each, whole=True).failure for each in scenarios]))  # noqa: C419 - all are told
+        outcomes = [tell(each, whole=True) for each in scenarios]
+        sys.exit(any(each.failure for each in outcomes))
     began, digest, simulated_s, failed = time.monotonic(), hashlib.sha256(), 0.0, []
     for index, outcome in enumerate(play_all(scenarios)):
         digest.update(outcome.digest.encode())

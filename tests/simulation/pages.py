@@ -82,7 +82,7 @@ class PageProcess(storage_pb2_grpc.StoragePagesServicer):
                 self.of(volume).follow()
 
     def stop(self):
-        """It ends with the log process."""
+        """Do nothing: the stand-in ends with the log process."""
 
     async def GetIndexState(self, request, _context):  # noqa: N802
         pages = self.of(request.volume.volume_id)

@@ -39,7 +39,7 @@ URLS = (
 )
 SCRIPT_TIMEOUT_S = 600
 CREATE_TABLE = re.compile(rb"(?i)\bcreate\s+table\b(?![^;]*\bpartition\s+by\s+(range|list|hash))")
-"""It leaves out partitioned tables, which this version cannot make unlogged, but not partitions."""
+"""Matches CREATE TABLE, except of a partitioned table, which this version cannot make unlogged."""
 
 OTHER_DIFFERENCES = {
     # A superuser does not write to users' tables, and runs their functions with their rights.

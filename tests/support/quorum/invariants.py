@@ -17,7 +17,7 @@ from tests.support.quorum.parts import LOG_START, Segment, Violation, World, Wri
 from tests.support.quorum.rules import Rules
 
 _LOST_DISKS = {3: 2, 6: 3}
-"""Of three or six disks with pages, how many a zone and one more node have."""
+"""The page copies lost with a zone and one more node, by the number of page copies."""
 _MINORITY = SIX_WAY.copies - SIX_WAY.write
 
 

@@ -126,7 +126,7 @@ class FakeControl:
         """With any, a node is told to delete the volumes of no group that it is in."""
         self.branches: list[control_pb2.Branch] = []
         self.missed_branches: list[control_pb2.Branch] = []
-        """Every node hears of them, and none is told to delete their parents."""
+        """The branches that every heartbeat response lists as missed; their parents are kept."""
         self.refusal: BorealError | None = None
 
     async def storage_heartbeat(

@@ -1,7 +1,7 @@
 """Goal: a change of settings counts as applied only where an instance has confirmed it, and each
 instance is asked about its own values.
 
-Method: the control plane's function, against agents' services that answer as they are told.
+Method: the control plane's function, against fake agents with scripted responses.
 """
 
 from contextlib import AsyncExitStack
