@@ -249,9 +249,8 @@ lab-mysql: setup   ## MySQL's five durability experiments, each with ten seeds (
 	@$(BIN)/boreal experiment run --seed $(SEEDS) $(ARGS) mysql-writer-lost mysql-writer-frozen \
 		mysql-zone-lost mysql-zone-and-node-lost mysql-ddl-cuts
 
-simulate: setup    ## the WAL path's code, and the models of the quorum, regions and control plane (SEEDS=1-1000)
+simulate: setup    ## the WAL path's code, and the models of regions and of the control plane (SEEDS=1-1000)
 	@$(BIN)/python -m tests.simulation seeds $(SEEDS)
-	@$(BIN)/python -m tests.quorum.play $(SEEDS)
 	@$(BIN)/python -m tests.quorum.regions $(SEEDS)
 	@$(BIN)/python -m tests.control_plane.play $(SEEDS)
 

@@ -22,6 +22,8 @@ jobs:
             command: make long
           - name: kubernetes
             command: make kubernetes
+          - name: simulation
+            command: make simulate SEEDS=${GITHUB_RUN_NUMBER}0001-${GITHUB_RUN_NUMBER}5000
           - name: differential-postgres
             command: make differential ENGINE=postgres SEEDS=${GITHUB_RUN_NUMBER}001-${GITHUB_RUN_NUMBER}005
           - name: differential-mysql

@@ -16,8 +16,8 @@
  * - The VDL only rises, to an SCL that a majority has reached, and never past the received WAL.
  *
  * wal_buffer.py, outbox.py and `DurabilityTracker` are the reference. test_commit_thread.py
- * switches between them and the thread at random, and test_commit_thread_replay.py compares their
- * VDLs.
+ * switches between them and the thread at random, and test_c_threads.py gives both the same
+ * recorded exchanges.
  */
 #define _GNU_SOURCE
 #include "commit_thread.h"

@@ -169,6 +169,11 @@ class StorageLink:
             return 0
         return self._outbox.vdl - self._scl
 
+    @property
+    def appends_in_flight(self) -> int:
+        """The number of appends that the node has not answered yet."""
+        return int(self._in_flight is not None)
+
     def report(self, *, evicted: bool) -> LinkReport:
         """Return the link's current state and statistics, for status and metrics."""
         p50_us, p99_us = self._latencies.percentiles_us(monotonic(), 0.5, 0.99)

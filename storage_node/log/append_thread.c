@@ -7,7 +7,7 @@
  *
  * It stores nothing itself: append_fast_path.c has the formats and their invariants. Its own
  * invariant is that each frame is either applied and answered here, or returned whole.
- * test_append_thread.py compares its WAL with Python's.
+ * test_append_thread.py and test_c_threads.py compare its WAL with Python's.
  */
 #define _GNU_SOURCE
 #include <errno.h>

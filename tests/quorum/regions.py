@@ -6,7 +6,7 @@ import hashlib
 import sys
 
 from boreal.errors import Internal
-from tests.support.quorum.parts import Violation
+from tests.support.quorum.region_volume import Violation
 from tests.support.quorum.regions import run_global_seed
 from tests.support.seed_lists import play_seeds
 

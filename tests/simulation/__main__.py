@@ -1,9 +1,10 @@
-"""`python -m tests.simulation`: plays seeds, stories or mutations (`make simulate`)."""
+"""`python -m tests.simulation`: plays seeds, stories, scripts or mutations (`make simulate`)."""
 
 import gc
 import hashlib
 import multiprocessing
 import os
+import pickle
 import sys
 import tempfile
 import textwrap
@@ -21,15 +22,16 @@ import tests.simulation.seams  # noqa: F401
 import click
 
 from boreal.system.files import allow_open_files
-from tests.simulation import run
+from tests.simulation import recording, run
 from tests.simulation.mutations import MUTATIONS
 from tests.simulation.scenario import of_seed
-from tests.simulation.stories import SCRIPTS, STORIES
+from tests.simulation.scripts import RARE, SCRIPTS
+from tests.simulation.stories import STORIES
 from tests.support.seed_lists import seeds_of
 
 _LAST_LINES = 30
 _LISTED_SEEDS = 20
-_SEARCHED_SEEDS = 300
+_SEARCHED_SEEDS = 40
 _ROUTINE = ("storage link", "page process started", "bundle stored", "instance changed")
 
 
@@ -124,6 +126,28 @@ def stories(names, log, mutation):
         print(f"The story does not go on with {missing!r}.\n" if missing else "")
         has_failed |= bool(outcome.failure or missing)
     sys.exit(has_failed)
+
+
+@main.command()
+@click.argument("script", type=click.Choice(SCRIPTS))
+@click.argument("file", type=click.File("wb"))
+def record(script, file):
+    """Play a scripted scenario, and pickle what its writers and storage nodes were given."""
+    calls = recording.record()
+    outcome = _play(SCRIPTS[script], with_story=False)
+    pickle.dump(calls, file)
+    file.flush()
+    os._exit(bool(outcome.failure))  # an ordinary exit would resume the run's coroutines
+
+
+@main.command()
+def scripts():
+    """Play each rare coincidence of faults once."""
+    outcomes = dict(zip(RARE, play_all([*RARE.values()]), strict=True))
+    for name, outcome in outcomes.items():
+        missed = "".join(f"; it lacks the step {each!r}" for each in outcome.missed_steps)
+        print(f"{name}: {outcome.failure or 'every invariant holds'}{missed}")
+    sys.exit(any(each.failure or each.missed_steps for each in outcomes.values()))
 
 
 @main.command()

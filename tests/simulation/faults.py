@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import contextmanager
+from dataclasses import replace
 
 from boreal.errors import BorealError
 from boreal.observability import logs
@@ -21,6 +22,8 @@ class Faults:
     def __init__(self, fleet):
         self._fleet, self._loop, self._network = fleet, fleet.loop, fleet.network
         self._faulty = []
+        self.drained = set()
+        """The nodes that the control plane has agreed to replace."""
         self._ended_at = dict.fromkeys(fleet.machines, 0.0)
 
     def is_healthy(self, name, for_s):
@@ -31,24 +34,28 @@ class Faults:
         """Begin a fault, and return once it has ended."""
         writers = self._fleet.writers()
         writer = writers[-1].process.machine if writers else "db-1"
-        names = [writer if each == WRITER else each for each in fault.machines]
-        _log.info(f"{' and '.join(names)} {fault.kind.value}")
+        names, peers = (
+            tuple(writer if each == WRITER else each for each in group)
+            for group in (fault.machines, fault.peers)
+        )
+        fault = replace(fault, machines=names, peers=peers)
+        _log.info(fault.sentence)
         if fault.kind in _OPERATIONS:
             await self._operate(fault.kind, names[0], writers[-1] if writers else None)
             return
         machines = self._fleet.machines
-        await asyncio.gather(*(self._last(fault, machines[each], writer) for each in names))
+        await asyncio.gather(*(self._last(fault, machines[each]) for each in names))
         _log.info(f"the fault of {' and '.join(names)} ends", fault=fault.kind.name.lower())
 
-    async def _last(self, fault, machine, writer):
-        with _member_of(self._faulty, machine.name), self._of_kind(fault.kind, machine, writer):
+    async def _last(self, fault, machine):
+        with _member_of(self._faulty, machine.name), self._of_kind(fault, machine):
             await asyncio.sleep(fault.for_s)
         self._ended_at[machine.name] = self._loop.now
 
-    def _of_kind(self, kind, machine, writer):  # noqa: C901, PLR0911 - one for each kind
+    def _of_kind(self, fault, machine):  # noqa: C901, PLR0911 - one for each kind
         own, others = {machine.name}, self._fleet.machines.keys() - {machine.name}
         blocked = self._network.blocked
-        match kind:
+        match fault.kind:
             case Kind.KILL:
                 return self._down(machine, machine.kill)
             case Kind.POWER_CUT:
@@ -65,8 +72,9 @@ class Faults:
                 return _member_of(blocked, (own, others))
             case Kind.DEAFEN:
                 return _member_of(blocked, (others, own))
-            case Kind.LEAVE_WRITER:
-                return _member_of(blocked, (own, {writer}), ({writer}, own))
+            case Kind.CUT:
+                peers = set(fault.peers) - own
+                return _member_of(blocked, (own, peers), (peers, own))
             case Kind.SLOW:
                 return _member_of(self._network.slow, machine.name)
             case Kind.RESET:
@@ -128,6 +136,8 @@ class Faults:
             try:
                 with calling("the control plane", kind.name):
                     await call
+                if kind is Kind.DRAIN:
+                    self.drained.add(name)
             except BorealError as error:
                 _log.info("the operation has not succeeded", why=error.message)
 

@@ -8,7 +8,9 @@ import storage_node.__main__ as log_process
 from boreal.concurrency.tasks import first_of
 from boreal.errors import BorealError
 from boreal.observability import logs
+from boreal.quorum import epoch_of
 from boreal.rpc.edge import lineage_from_wire
+from compute_node.storage.group_client import members_of
 from control_plane import server
 from control_plane.runtime import Runtime
 from storage_node.config import StorageConfig
@@ -148,7 +150,8 @@ class Fleet:
         self.held_down = []
         """The machines that a fault keeps from starting."""
         self._directories = (directory / str(number) for number in count())
-        self._members, self._membership_epoch = (), -1
+        self.member_lists = {}
+        """Each member list that the control plane has announced, by its membership epoch."""
         self.nodes = [
             StorageMachine(
                 self,
@@ -179,13 +182,13 @@ class Fleet:
 
     def members(self):
         """The storage nodes of the newest member list that the control plane has announced."""
-        return self._members
+        return self.member_lists[max(self.member_lists)] if self.member_lists else {}
 
     def announced(self, answer):
         """Take note of the members and branches in a heartbeat's answer."""
         for group in answer.groups:
-            if (epoch := max(x.since_epoch for x in group.members)) > self._membership_epoch:
-                self._members, self._membership_epoch = [x.name for x in group.members], epoch
+            members = members_of(group.members)
+            self.member_lists[epoch_of(members)] = members
         for branch in (*answer.branches, *answer.missed_branches):
             if branch.HasField("point"):
                 lineage = lineage_from_wire(branch.point.lineage)

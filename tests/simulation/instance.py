@@ -19,7 +19,6 @@ from boreal.errors import BorealError, Internal, Moved, StaleEpoch
 from boreal.quorum import Lineage, epoch_of
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc
-from boreal.types import WAL_SEGMENT_BYTES
 from compute_node.heartbeat import Heartbeats
 from compute_node.orders import (
     CREATION_EPOCH,
@@ -42,7 +41,8 @@ from compute_node.storage.volume_client import VolumeClient
 from tests.support.wal_builder import WalBuilder, body
 
 CONTROL = "control:1"
-LOG_START = WAL_SEGMENT_BYTES
+LOG_START = 16 << 20
+"""The beginning of a WAL file, also at the real size, so that a real node takes a run's appends."""
 _SYSTEM_IDENTIFIER = 4711
 _LOGICAL_MESSAGE = 21
 _BUNDLE_BYTES = 48 << 10
@@ -110,6 +110,7 @@ class Writer:
             self._refusing_since = None
             self._push(self.wal.end)
             start, end = self.wal.add(_LOGICAL_MESSAGE, 0, body(random.randbytes(size_bytes)))
+            self._invariants.record_ends.add(end)
             self.waiting.append((start, end, monotonic()))
             if random.random() < 0.3:
                 self._push(random.randrange(shipper.end, end))
@@ -147,6 +148,7 @@ class Writer:
         while True:
             self._push(self.wal.end)
             self._horizons.advance(self.shipper.held_everywhere, None)
+            self._invariants.check_pgmrpl(self, self._horizons.pgmrpl)
             self.shipper.set_pgmrpl(self._horizons.pgmrpl)
             self.shipper.trim_buffer(16 << 10)
             if self._durable.end - self._bundles.end >= _BUNDLE_BYTES:
@@ -288,7 +290,13 @@ class Instance:
 
     async def _write(self, epoch, tasks):
         lease_ends = []
-        plan = await recover(self._storage, epoch, on_fenced=lease_ends.append)
+
+        def on_fenced(lease_end):
+            lease_ends.append(lease_end)
+            self._invariants.fenced(self._storage)
+
+        plan = await recover(self._storage, epoch, on_fenced=on_fenced)
+        self._invariants.carried_out(self._storage, plan)
         bundle = await self._storage.latest_bundle(plan.end)
         self.writer = Writer(self._storage, plan, bundle, self._invariants)
         self.writer.start(tasks)

@@ -8,6 +8,7 @@ from boreal.errors import BorealError
 from boreal.quorum import SIX_WAY, SegmentState, lease
 from boreal.types import format_lsn
 from storage_node.log.joining import QUARANTINE_S
+from tests.simulation import what_if
 from tests.simulation.instance import LOG_START
 from tests.support.wal_builder import WalBuilder
 
@@ -30,6 +31,7 @@ class _Copy:
     is_joining: bool
     segment: object
     sound_since: float
+    gc_horizon: int = 0
 
     @property
     def sound_for_s(self):
@@ -48,6 +50,16 @@ class _Volume:
     copies: dict = field(default_factory=dict)
     held: dict = field(default_factory=dict)
     """The highest LSN that each node has ever held."""
+    promises: dict = field(default_factory=dict)
+    """The nodes that have ever promised each epoch."""
+    adoptions: dict = field(default_factory=dict)
+    """The highest LSN that each node has ever held under a lineage, by epoch and node."""
+    fenced_epoch: int = 0
+    """The highest epoch whose writer has had a quorum's answers to its fence."""
+    acknowledged_under: dict = field(default_factory=dict)
+    """The WAL that was acknowledged, by the epoch and the membership epoch of its writer."""
+    counted_epoch: int = 0
+    """The highest membership epoch whose new member has begun to count."""
 
 
 class Invariants:
@@ -57,6 +69,8 @@ class Invariants:
         self._fleet, self._fail = fleet, fail
         self.volumes = {}
         self.commits = 0
+        self.record_ends = set()
+        self._first_record = 0
 
     def _check(self, holds, invariant, what):
         if not holds:
@@ -66,6 +80,8 @@ class Invariants:
 
     def created(self, volume, wal):
         self.volumes[volume] = _Volume(logs={1: wal.data})
+        self.record_ends.add(wal.end)
+        self._first_record = _last_record_start(wal.data)
 
     def _log(self, volume, lineage):
         """The WAL that `lineage` stands for, as far as its last writer has written."""
@@ -73,6 +89,34 @@ class Invariants:
         if epoch not in logs:  # the epoch of a recovery, whose writer has not begun
             logs[epoch] = self._log(volume, lineage.below(start))[: start - LOG_START]
         return logs[epoch]
+
+    def fenced(self, storage):
+        """Check a new writer that takes its fence for complete."""
+        known = self.volumes[storage.volume]
+        known.fenced_epoch = max(known.fenced_epoch, storage.epoch)
+        promised = sorted(known.promises[storage.epoch].intersection(storage.members))
+        self._check(
+            len(promised) >= SIX_WAY.write,
+            11,
+            f"epoch {storage.epoch} has fenced only {', '.join(promised)}",
+        )
+
+    def carried_out(self, storage, plan):
+        """Check a new writer that takes the recovered WAL for durable."""
+        held = self.volumes[storage.volume].adoptions
+        holders = [x for x in storage.members if held.get((storage.epoch, x), 0) >= plan.end]
+        self._check(
+            len(holders) >= SIX_WAY.write,
+            1,
+            f"epoch {storage.epoch} serves WAL that only {', '.join(holders)} hold as its own",
+        )
+
+    def check_pgmrpl(self, writer, lsn):
+        self._check(
+            lsn in self.record_ends or lsn <= self._first_record,
+            8,
+            f"epoch {writer.epoch} lets WAL be deleted up to {format_lsn(lsn)}, inside a record",
+        )
 
     def recovered(self, volume, plan):
         """Check a new writer's plan, and return the builder of its WAL."""
@@ -102,7 +146,9 @@ class Invariants:
                 f"writer of epoch {epoch} does not have",
             )
         known.acknowledged = max(known.acknowledged, promised, key=len)
-        self._check_quorum(writer.volume)
+        under = writer.epoch, writer.storage.membership_epoch
+        self._check_quorum(writer.volume, with_recoveries=under not in known.acknowledged_under)
+        known.acknowledged_under[under] = promised
         self._check_counted(writer, promised)
         self.check_leases(writer.volume)
 
@@ -148,6 +194,8 @@ class Invariants:
             copy = self.volumes[volume].copies.get(node) if volume in self.volumes else None
             if copy is None or copy.state is not segment.state or copy.segment is not segment:
                 self._check_copy(node, volume, segment, copy)
+            elif segment.shared.gc_horizon > copy.gc_horizon:
+                self._check_gc_horizon(node, copy)
 
     def forget(self, node, volume=None):
         """Note that a node has lost its copy of a volume, or of all."""
@@ -185,35 +233,135 @@ class Invariants:
                 f"{format_lsn(start)} to {format_lsn(state.scl)}"
                 + (f": {stored}" if isinstance(stored, str) else ""),
             )
+        if not segment.joining:
+            self._note_promises(node, known, state)
         if former and not before.is_joining:
-            self._check(
-                state.promised >= former.promised,
-                3,
-                f"{node} has forgotten its promise to epoch {former.promised}",
-            )
+            self._check_promises(node, former, state)
         if former and state.start > former.start:
             self._check_deletion(node, known, state.start)
         if segment.metadata.pages and not segment.joining:
             self._check_pages(node, volume, segment)
         if not is_same or before.is_joining != segment.joining:
-            self._check_quorum(volume)
+            self._check_quorum(volume, with_recoveries=True)
+        if before and before.is_joining and not segment.joining:
+            self._check_joined(node, volume)
 
-    def _check_quorum(self, volume):
-        """Any four members that answer a fence must include one with every acknowledged commit."""
+    def _note_promises(self, node, known, state):
+        known.promises.setdefault(state.promised, set()).add(node)
+        under = state.lineage.last.epoch, node
+        known.adoptions[under] = max(known.adoptions.get(under, 0), state.scl)
+
+    def _check_promises(self, node, former, state):
+        self._check(
+            state.promised >= former.promised,
+            3,
+            f"{node} has forgotten its promise to epoch {former.promised}",
+        )
+        self._check(
+            not (former.fenced and state.lineage == former.lineage and state.scl > former.scl),
+            3,
+            f"{node} has taken WAL after its promise to epoch {former.promised}",
+        )
+        self._check(
+            state.membership_epoch >= former.membership_epoch,
+            25,
+            f"{node} has forgotten membership epoch {former.membership_epoch}",
+        )
+
+    def _check_gc_horizon(self, node, copy):
+        copy.gc_horizon = horizon = copy.segment.shared.gc_horizon
+        self._check(
+            horizon <= self._first_record
+            or any(horizon <= each <= copy.state.scl for each in self.record_ends),
+            8,
+            f"{node} has its GC horizon at {format_lsn(horizon)}, in a record that it has in part",
+        )
+
+    def _counting(self, volume, members):
+        """The copies of those of `members` that count for a quorum, or will after a restart."""
+        copies = self.volumes[volume].copies
+        return {x: copies[x] for x in members if x in copies and not copies[x].is_joining}
+
+    def _check_joined(self, node, volume):
+        """Check the quorums that a rebuilt copy or a new member makes possible."""
+        known, members = self.volumes[volume], self._fleet.members()
+        counting = self._counting(volume, members)
+        free = [x for x, copy in counting.items() if copy.state.promised < known.fenced_epoch]
+        self._check(
+            len(free) <= _MINORITY,
+            3,
+            f"{', '.join(free)} count without the promise to epoch {known.fenced_epoch}",
+        )
+        if node not in members:
+            return
+        self._check(
+            counting[node].state.membership_epoch >= known.counted_epoch,
+            25,
+            f"{node} counts without enforcing membership epoch {known.counted_epoch}",
+        )
+        for (_, membership_epoch), promised in known.acknowledged_under.items():
+            self._check(
+                membership_epoch >= members[node]
+                or self._holds(volume, counting[node].state, promised),
+                25,
+                f"{node} counts without what was acknowledged before it was a member",
+            )
+        known.counted_epoch = max(known.counted_epoch, members[node])
+        self._check_former_lists(volume)
+        self._check_silence(volume, counting)
+
+    def _check_former_lists(self, volume):
+        for epoch, members in self._fleet.member_lists.items():
+            accepting = [
+                node
+                for node in self._counting(volume, members)
+                if epoch < self.volumes[volume].counted_epoch
+                and what_if.accepts_members(self._fleet.machines[node].volumes, volume, epoch)
+            ]
+            self._check(
+                len(accepting) <= _MINORITY,
+                25,
+                f"{', '.join(accepting)} accept membership epoch {epoch} after its end",
+            )
+
+    def _check_silence(self, volume, counting):
+        for writer, _ in self.volumes[volume].writers:
+            left_s = (lease.held_until(SIX_WAY, writer.shipper.contacts) or 0) - monotonic()
+            silent = [
+                node
+                for node, copy in counting.items()
+                if self._fleet.machines[node].is_up
+                and max(0, lease.LEASE_S - copy.segment.writer_silent_s) < left_s
+            ]
+            self._check(
+                len(silent) < SIX_WAY.write,
+                11,
+                f"{', '.join(silent)} would understate the lease of epoch {writer.epoch}",
+            )
+
+    def _check_quorum(self, volume, *, with_recoveries):
+        """Any four members that answer a fence must include one with every acknowledged commit,
+        and a recovery must choose such a one.
+        """
         known = self.volumes[volume]
-        lacking = [
-            node
-            for node in self._fleet.members()
-            if (copy := known.copies.get(node))
-            and not copy.is_joining
-            and not self._holds(volume, copy.state, known.acknowledged)
-        ]
+        states = {
+            x: copy.state for x, copy in self._counting(volume, self._fleet.members()).items()
+        }
+        lacking = [x for x in states if not self._holds(volume, states[x], known.acknowledged)]
         self._check(
             len(lacking) <= _MINORITY,
             1,
             f"{', '.join(lacking)} count for the quorum without the commits that were acknowledged "
             f"up to {format_lsn(LOG_START + len(known.acknowledged))}",
         )
+        if lacking and with_recoveries:
+            for source, quorum in what_if.recovery_sources(states).items():
+                self._check(
+                    source not in lacking,
+                    1,
+                    f"a recovery from {', '.join(quorum)} would take the WAL of {source}, which "
+                    "lacks acknowledged commits",
+                )
 
     def _holds(self, volume, state, promised):
         if state.scl - LOG_START < len(promised):

@@ -1,49 +1,37 @@
-"""Bugs that the simulation must notice, each as an edit of one function of the shipped code."""
+"""The bugs that the tests must notice.
 
-import inspect
-from pkgutil import resolve_name
-from types import CodeType
+`python -m tests.simulation.mutations TEST` runs a test of `BEYOND_THE_SIMULATION` with its bug.
+"""
 
+import sys
 
-class Mutation:
-    """A bug, and where to look for it.
-
-    Each edit names a function as MODULE:NAME, a piece of its text, and the replacement. The bug
-    breaks `invariant`, or with None it stops progress. The search plays the scripted scenario
-    `script`, or else random ones, and begins at `seed` only to save time.
-    """
-
-    def __init__(self, *edits, invariant, script=None, seed=0):
-        self._edits, self.invariant, self.script, self.seed = edits, invariant, script, seed
-
-    def apply(self):
-        """Give this process the bug."""
-        sources = {}
-        for name, old, new in self._edits:
-            function = resolve_name(name)
-            function = getattr(function, "fget", getattr(function, "__func__", function))
-            own = sources.get(function) or inspect.getsource(function)
-            assert own.count(old) == 1, f"{name} has changed; update its mutation"
-            sources[function] = own.replace(old, new)
-        for function, edited in sources.items():
-            module = inspect.getmodule(function)
-            source = inspect.getsource(module).replace(inspect.getsource(function), edited)
-            code = compile(source, module.__file__, "exec")
-            function.__code__ = _find(code, function.__qualname__)
-
-
-def _find(code, name):
-    if code.co_qualname == name:
-        return code
-    inner = (_find(each, name) for each in code.co_consts if isinstance(each, CodeType))
-    return next(filter(None, inner), None)
-
+from tests.simulation.mutation import Mutation
 
 _SEGMENT = "storage_node.log.segment:Segment"
 _LOG = "storage_node.log.volume_log:VolumeLog"
 _SHIPPER = "compute_node.shipping.shipper:Shipper"
 _LINK = "compute_node.shipping.link:StorageLink"
 _TRACKER = "boreal.quorum.durability:DurabilityTracker"
+_STATE = "boreal.quorum.segment:SegmentState"
+_CHOOSE = "boreal.quorum.recovery:choose_source"
+_CARRIED_OUT = "boreal.quorum.recovery:RecoveryPlan.carried_out"
+_BARRIER = "boreal.quorum.rejoin:RejoinBarrier"
+_BARRIER_QUORUM = "boreal.quorum.membership:barrier_quorum"
+_DECIDE = "storage_node.log.catch_up:decide"
+_JOINING = "storage_node.log.joining:JoiningCopy"
+_SERVICE = "storage_node.log.service:StorageLogService"
+_HORIZONS = "compute_node.shipping.gc_horizons:GcHorizons.advance"
+
+
+def _fence_only(nodes):
+    fence = "compute_node.storage.volume_client:VolumeClient.fence"
+    return Mutation(
+        (fence, "self.rule.write", str(nodes)),
+        (_CHOOSE, "< rule.write", f"< {nodes}"),
+        invariant=11,
+        script="recovery-with-three-nodes",
+    )
+
 
 MUTATIONS = {
     "acknowledge-without-sync": Mutation(
@@ -124,4 +112,224 @@ MUTATIONS = {
         invariant=None,
         script="missed-branch",
     ),
+    "recover-from-the-longest": Mutation(
+        (_CHOOSE, "fenced[name].position", "fenced[name].scl"),
+        invariant=1,
+        script="fence-races-append",
+    ),
+    "recover-from-the-newest-lineage": Mutation(
+        (_CHOOSE, "fenced[name].position", "fenced[name].lineage.last.epoch, fenced[name].scl"),
+        invariant=1,
+        script="recovery-with-laggards",
+    ),
+    "recover-from-any": Mutation((_CHOOSE, "fenced[name].position", "0"), invariant=1),
+    "fence-two": _fence_only(2),
+    "fence-three": _fence_only(3),
+    "serve-before-all-adopted": Mutation(
+        (_CARRIED_OUT, "state.lineage == self.lineage and ", ""),
+        invariant=1,
+        script="recovery-with-laggards",
+    ),
+    "serve-before-laggards-caught-up": Mutation(
+        (_CARRIED_OUT, " and state.scl >= self.end", ""),
+        invariant=1,
+        script="recovery-with-laggards",
+    ),
+    "append-without-adopting": Mutation(
+        (f"{_STATE}.check_follows", "epoch != self.lineage.last.epoch", "False"),
+        (f"{_LINK}._adopt", "stub.Adopt(", "stub.GetPosition("),
+        (f"{_LINK}._checked", "!= self._outbox.lineage", "is None"),
+        invariant=3,
+        script="node-misses-a-recovery",
+    ),
+    "append-despite-a-promise": Mutation(
+        (f"{_STATE}.check_follows", "self.check_epoch(epoch)", "pass"),
+        invariant=3,
+        script="append-between-fence-and-adopt",
+    ),
+    "adopt-keeps-the-tail": Mutation(
+        (f"{_STATE}.adopt", "min(self.scl, divergence)", "self.scl"),
+        invariant=3,
+        script="fence-races-append",
+    ),
+    "adopt-truncates-at-the-last-epoch": Mutation(
+        (f"{_STATE}.adopt", "min(self.scl, divergence)", "min(self.scl, lineage.last.start)"),
+        invariant=3,
+        script="former-wal-through-two-failovers",
+    ),
+    "catch-up-across-lineages": Mutation(
+        (_DECIDE, "if followed is not None:", "if False:"),
+        (_DECIDE, "peer.lineage == own.lineage and ", ""),
+        (f"{_SEGMENT}.fill", "self.state.catch_up_from(lineage)", "lineage = self.state.lineage"),
+        invariant=3,
+        script="peer-adopts-before-a-catch-up-reads",
+    ),
+    "serve-wal-to-a-former-epoch": Mutation(
+        ("storage_node.log.service:_find", "segment.check_epoch(ref.epoch)", "pass"),
+        invariant=3,
+        script="peer-adopts-before-a-catch-up-reads",
+    ),
+    "barrier-from-one": Mutation(
+        (_BARRIER_QUORUM, "else rule.read", "else 1"), invariant=1, script="rebuild-among-laggards"
+    ),
+    "rebuilt-copy-counts-at-once": Mutation(
+        (f"{_SEGMENT}.create_joining", "joining=True", "joining=False"),
+        invariant=8,
+        script="members-fail-after-a-replacement",
+    ),
+    "rebuilt-copy-forgets-the-promise": Mutation(
+        (f"{_BARRIER}.clear", "max(state.promised, self.promised)", "state.promised"),
+        invariant=3,
+        script="rebuild-between-fence-and-adopt",
+    ),
+    "no-rebuild-from-fenced-peers": Mutation(
+        (_DECIDE, "(joining or not peer.fenced)", "not peer.fenced"),
+        invariant=None,
+        script="recovery-waits-for-a-rebuild",
+    ),
+    "discard-without-asking": Mutation(
+        ("storage_node.log.discard:discard_copy", "await _check_peers(", "("),
+        invariant=None,
+        script="two-evicted-and-two-lost",
+    ),
+    "keep-no-wal-for-the-silent": Mutation(
+        (f"{_TRACKER}.held_everywhere", "== self.rule.copies - len(self._evicted)", ""),
+        invariant=8,
+        script="new-writer-never-hears-a-node",
+    ),
+    "delete-wal-inside-a-record": Mutation(
+        (_HORIZONS, "next(held, self.pgmrpl)", "held_everywhere"),
+        invariant=8,
+        script="slow-node-in-a-load",
+    ),
+    "delete-all-wal": Mutation(
+        (f"{_SEGMENT}.trim", "self.shared.gc_horizon, self.shared.gc_cutoff,", "self.state.scl,"),
+        invariant=8,
+        script="eviction",
+    ),
+    "delete-wal-before-the-new-start": Mutation(
+        (f"{_SEGMENT}.trim", "self._make_durable(", "self._state = self._staged = ("),
+        invariant=3,
+        script="restart-after-a-deletion",
+    ),
+    "evict-regardless-of-pages": Mutation(
+        (f"{_SHIPPER}._evict", " if link.address.has_pages", ""),
+        invariant=8,
+        script="three-page-copies",
+    ),
+    "appends-ignore-the-members": Mutation(
+        ("storage_node.log.append:AppendHandler._stage", "segment.check_membership", ""),
+        invariant=25,
+        script="members-fail-after-a-replacement",
+    ),
+    "fences-ignore-the-members": Mutation(
+        (f"{_SERVICE}.Fence", "segment.check_membership", ""),
+        invariant=25,
+        script="members-fail-after-a-replacement",
+    ),
+    "membership-epoch-in-memory": Mutation(
+        (f"{_SEGMENT}.enforce", "self._make_durable(", "self._state = self._staged = ("),
+        invariant=25,
+        script="members-fail-after-a-replacement",
+    ),
+    "rebuilt-copy-forgets-the-members": Mutation(
+        (f"{_SEGMENT}.rejoin", "(cleared)", "(replace(cleared, membership_epoch=0))"),
+        invariant=25,
+        script="members-fail-after-a-replacement",
+    ),
+    "barrier-from-any-member": Mutation(
+        (f"{_BARRIER}.of", " if state.membership_epoch >= since_epoch", ""),
+        (f"{_JOINING}.take_barrier", " if s.membership_epoch >= since_epoch", ""),
+        invariant=25,
+        script="members-miss-a-replacement",
+    ),
+    "replacement-barrier-from-three": Mutation(
+        (_BARRIER_QUORUM, "rule.write if", "rule.read if"),
+        invariant=25,
+        script="members-miss-a-replacement",
+    ),
+    "learner-counts-as-it-is": Mutation(
+        (f"{_BARRIER}.clear", "< self.position:", "< self.position and not self.since_epoch:"),
+        invariant=25,
+        script="writer-misses-a-replacement",
+    ),
+    "new-member-never-heard-the-writer": Mutation(
+        (f"{_SEGMENT}.rejoin", "self._heard_at = self._clock()", "pass"),
+        invariant=11,
+        script="former-member-renews-a-lease",
+    ),
+    "count-a-former-member": Mutation(
+        (f"{_TRACKER}.set_members", "in gone:", "in ():"),
+        (f"{_SHIPPER}.set_members", "self._drop(name)", "pass"),
+        invariant=1,
+        script="quorum-only-with-the-former-member",
+    ),
 }
+"""The bugs that the simulation notices."""
+
+BEYOND_THE_SIMULATION = {
+    "unit/quorum/test_discard.py": (
+        "boreal.quorum.discard:check_discard",
+        "sound_with_pages and ",
+        "",
+    ),
+    "unit/quorum/test_membership.py": (
+        "boreal.quorum.membership:departed",
+        "after.get(name) != since",
+        "name not in after",
+    ),
+    "unit/compute_node/test_membership.py -k two_membership_epochs": (
+        "compute_node.storage.group_client:GroupClient.set_members",
+        "waiting.set_result(None)",
+        "pass",
+    ),
+    "unit/compute_node/test_recovery.py -k rebuilt_after_the_fence": (
+        "compute_node.storage.recovery:_read",
+        "=state.lineage.last.epoch",
+        "=0",
+    ),
+    "unit/compute_node/test_log_source.py -k fenced_nodes_make_nothing": (
+        "compute_node.storage.log_view:_durable",
+        "not state.fenced",
+        "True",
+    ),
+    "unit/control_plane/test_fleet_changes.py -k keeps_its_live_predecessor": (
+        "control_plane.fleet.changes:_predecessors",
+        "*earlier, leaving",
+        "leaving,",
+    ),
+    "unit/control_plane/test_fleet_changes.py -k announces_no_node": (
+        "control_plane.fleet.changes:_behind_reason",
+        "if learner.knows_groups",
+        "if True",
+    ),
+    "unit/storage_node/test_rebuild.py -k former_copy": (
+        "storage_node.log.rebuild:Rebuild._why_useless",
+        "and group.learning",
+        "and False",
+    ),
+    "unit/storage_node/test_rebuild.py -k after_the_loss": (
+        f"{_JOINING}.until_member",
+        "membership.as_of <= self._begun_at or ",
+        "",
+    ),
+    "integration/storage_node/test_wal_garbage_collection.py -k evicted_node": (
+        f"{_SEGMENT}.raise_gc_horizon",
+        "self.shared.pgmrpl > self.state.scl",
+        "False",
+    ),
+    "integration/storage_node/test_page_service.py -k proves_durable": (
+        "storage_node.pages.volume:PageVolume._wait_for",
+        " <= self.shared.lineage_epoch",
+        "",
+    ),
+}
+"""Bugs in readers and page processes, or that need several replacements: each by the tests that
+fail with it.
+"""
+
+if __name__ == "__main__":
+    import pytest
+
+    Mutation(BEYOND_THE_SIMULATION[sys.argv[1]], invariant=None).apply()
+    sys.exit(pytest.main([*f"tests/{sys.argv[1]}".split(), "-p", "no:cacheprovider"]))

@@ -102,6 +102,8 @@ class Network:
         self.slow = []
         """The machines whose links delay and lose packets, and carry one message at a time."""
         self.ends = {}
+        self.on_call = lambda _method: None
+        """A function that is told of each gRPC call, before that is sent."""
         self._listeners = {}
 
     def passes(self, source, target):

@@ -57,6 +57,7 @@ class _Call:
         expire = partial(self.finish, grpc.StatusCode.DEADLINE_EXCEEDED, "Deadline Exceeded")
         self._deadline = self._loop.call_later(timeout, expire) if timeout else None
         channel.calls[self] = None
+        self._loop.network.on_call(method.rpartition("/")[2])
         self._connect()
 
     def _connect(self):

@@ -3,10 +3,11 @@
 import asyncio
 import hashlib
 import logging
+import math
 import random
+import re
 import traceback
 from dataclasses import dataclass
-from functools import partial
 from time import monotonic
 
 from boreal.errors import BorealError, Internal
@@ -18,7 +19,7 @@ from tests.simulation.loop import Loop
 from tests.simulation.mutations import MUTATIONS
 from tests.simulation.network import Network
 
-_START_S, _RECOVERY_S = 30.0, 180.0
+_START_S, _RECOVERY_S = 30.0, 90.0
 _PROGRESS_S = 7.0
 """The longest that a commit may wait with four healthy nodes: a link's timeout, and a reconnect."""
 
@@ -35,6 +36,8 @@ class Outcome:
     simulated_s: float
     commits: int
     story: tuple[str, ...]
+    missed_steps: tuple[str, ...]
+    """The steps for which a fault has waited in vain."""
 
 
 class _Story(logging.Handler):
@@ -48,6 +51,7 @@ class _Story(logging.Handler):
         loop, error = self._run.loop, record.exc_info[1] if record.exc_info else None
         fields = " ".join(f"{x}={y}" for x, y in getattr(record, "fields", {}).items())
         self.lines.append(f"{loop.now:7.3f} {loop.process.machine:<9} {record.msg} {fields}")
+        self._run.happened(f"{record.msg} {fields}")
         if error and (isinstance(error, Internal) or not isinstance(error, BorealError | OSError)):
             self._run.fleet.crashed(loop.process.machine, ExceptionGroup("", [error]))
 
@@ -67,6 +71,19 @@ class _Run:
             has_spare=scenario.has_spare,
         )
         self._faults = self.fleet.faults
+        self.awaited = {}
+        """The futures of the faults that wait for a step, each with the step's pattern."""
+        self._lasting = 0
+        """The number of faults that have begun and will end."""
+        self._calm_since = 0.0
+        self.loop.network.on_call = lambda method: self.happened(f"calls {method}")
+
+    def happened(self, what):
+        """Begin the faults that wait for this step of the running process."""
+        for future, pattern in list(self.awaited.items()):
+            if re.search(pattern, f"{self.loop.process.machine} {what}"):
+                del self.awaited[future]
+                self.loop.call_in(self.loop.network.process, self.loop.now, future.set_result, None)
 
     def _fail(self, violation):
         if self.loop.process.is_alive:  # a callback runs on after a power cut in its middle
@@ -74,7 +91,7 @@ class _Run:
             self.loop.is_stopped = True
 
     async def play(self):
-        fleet = self.fleet
+        fleet, self._calm_since = self.fleet, monotonic()
         for machine in fleet.machines.values():
             if machine.name != "sn-7":
                 machine.start()
@@ -83,13 +100,23 @@ class _Run:
             await self._until(lambda: "" if fleet.invariants.commits else "no commit", _START_S)
             if "sn-7" in fleet.machines:
                 fleet.machines["sn-7"].start()
-            await asyncio.gather(*map(self._at_its_time, self._scenario.faults))
-            await self._until(partial(self._unrecovered, monotonic()), _RECOVERY_S)
-            load.cancel()
+            faults = [tasks.create_task(self._apply(each)) for each in self._scenario.faults]
+            await asyncio.sleep(max((each.at_s for each in self._scenario.faults), default=0))
+            self._calm_since = monotonic()
+            await self._until(self._unrecovered, _RECOVERY_S)
+            for task in (load, *faults):
+                task.cancel()
 
-    async def _at_its_time(self, fault):
+    async def _apply(self, fault):
         await asyncio.sleep(fault.at_s)
+        if fault.after:
+            self.awaited[future := self.loop.create_future()] = fault.after
+            await future
+        self._calm_since = monotonic()
+        self._lasting += fault.for_s < math.inf
         await self._faults.apply(fault)
+        self._lasting -= 1
+        self._calm_since = monotonic()
 
     async def _load(self):
         loop = self.loop
@@ -123,20 +150,23 @@ class _Run:
             self._fail(Violation(None, what))
 
     async def _until(self, why_not, within_s):
-        deadline = self.loop.now + within_s
-        while why := why_not():
-            if self.loop.now > deadline:
-                self._fail(Violation(None, f"after {within_s:.0f} s without a fault: {why}"))
+        while why := "a fault lasts" if self._lasting else why_not():
+            if monotonic() > self._calm_since + within_s:
+                self._fail(Violation(None, f"{within_s:.0f} s after the last fault: {why}"))
             await asyncio.sleep(0.25)
 
-    def _unrecovered(self, since):
+    def _unrecovered(self):
         """The reason why the fleet does not count as recovered yet; empty if it does."""
-        fleet = self.fleet
-        if len(writers := fleet.writers()) != 1 or writers[0].last_commit_began_at < since:
+        fleet, writers = self.fleet, self.fleet.writers()
+        if len(writers) != 1 or writers[0].last_commit_began_at < self._calm_since:
             return "no writer has committed"
+        if self._faults.drained.intersection(fleet.members()):
+            return "the drained node is still a member"
         (writer,) = writers
         end = LOG_START + len(fleet.invariants.volumes[writer.volume].acknowledged)
         for name in fleet.members():
+            if name in fleet.held_down:
+                continue
             machine = fleet.machines[name]
             segment = machine.volumes.get(writer.volume) if machine.is_up else None
             if segment is None or segment.failure or segment.state.scl < end:
@@ -156,7 +186,8 @@ def play(scenario, directory, *, with_story=False):
     _played.append(run := _Run(scenario, directory))
     story, logger = _Story(run), logging.getLogger("boreal")
     logger.handlers[:], logger.propagate = [story], False
-    logger.setLevel(logging.INFO if with_story else logging.ERROR)
+    has_steps = any(each.after for each in scenario.faults)
+    logger.setLevel(logging.INFO if with_story or has_steps else logging.ERROR)
     try:
         run.loop.run(run.play())
     except Exception as error:  # noqa: BLE001 - from a callback, which would end a real process
@@ -174,4 +205,5 @@ def play(scenario, directory, *, with_story=False):
         simulated_s=run.loop.now,
         commits=invariants.commits,
         story=tuple(story.lines),
+        missed_steps=tuple(run.awaited.values()),
     )

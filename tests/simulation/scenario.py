@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, replace
 from enum import Enum
+from math import inf
 from random import Random
 
 NODES = tuple(f"sn-{number}" for number in range(1, 7))
@@ -20,7 +21,7 @@ class Kind(Enum):
     ISOLATE = "is cut off from the network"
     MUTE = "can receive but not send"
     DEAFEN = "can send but not receive"
-    LEAVE_WRITER = "is cut off from the writer"
+    CUT = "is cut off from"
     SLOW = "has a link that delays and loses packets"
     RESET = "has its connections reset"
     FAIL_SYNCS = "has a disk whose syncs fail"
@@ -40,10 +41,21 @@ class Fault:
     kind: Kind
     machines: tuple[str, ...]
     for_s: float = 0.0
+    peers: tuple[str, ...] = ()
+    """The machines from which a `Kind.CUT` separates `machines`."""
+    after: str = ""
+    """If set, the fault waits from `at_s` on for a log line or a call that matches this regular
+    expression, such as "db-2 calls Adopt". It begins before that call arrives.
+    """
+
+    @property
+    def sentence(self):
+        return " ".join((" and ".join(self.machines), self.kind.value, " and ".join(self.peers)))
 
     def __str__(self):
-        lasting = f" for {self.for_s:.2f} s" if self.for_s else ""
-        return f"at {self.at_s:.2f} s, {' and '.join(self.machines)} {self.kind.value}{lasting}"
+        when = f"when {self.after}" if self.after else f"at {self.at_s:.2f} s"
+        lasting = " for good" if self.for_s == inf else f" for {self.for_s:.2f} s"
+        return f"{when}, {self.sentence.rstrip()}{lasting if self.for_s else ''}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,10 +80,16 @@ class Scenario:
 
 _ON_NODES = (
     *(Kind.KILL, Kind.POWER_CUT, Kind.POWER_CUT_AT_SYNC, Kind.FREEZE, Kind.ISOLATE, Kind.MUTE),
-    *(Kind.DEAFEN, Kind.LEAVE_WRITER, Kind.SLOW, Kind.RESET, Kind.FAIL_SYNCS, Kind.FILL_DISK),
+    *(Kind.DEAFEN, Kind.CUT, Kind.SLOW, Kind.RESET, Kind.FAIL_SYNCS, Kind.FILL_DISK),
 )
 _ON_ANY = (Kind.KILL, Kind.POWER_CUT, Kind.FREEZE, Kind.ISOLATE, Kind.MUTE, Kind.DEAFEN, Kind.SLOW)
 _OPERATIONS = (Kind.FAILOVER, Kind.BACKTRACK, Kind.BULK_LOAD, Kind.BULK_LOAD)
+_CUT_FROM = ((WRITER,), (WRITER,), ("control",), NODES, (WRITER, *NODES))
+_STEPS = (
+    *("calls Fence", "calls Adopt", "calls GetLog", "calls PutManifest", "recovery planned"),
+    *("copying a volume", "copy rebuilt", "deleted WAL", "membership change"),
+)
+"""Steps of the protocols that last only milliseconds, and that a fault at a random time misses."""
 _MOST_LOST_DISKS = 2
 
 
@@ -85,7 +103,10 @@ def of_seed(seed):
         # Faults that begin within milliseconds of each other meet the same append or recovery.
         near = random.choice(faults).at_s if faults and random.random() < 0.4 else None
         at_s = random.uniform(0, _FAULTS_S) if near is None else near + random.expovariate(5)
-        faults.append(Fault(at_s, kind, tuple(machines), random.uniform(0, longest_s)))
+        peers = random.choice(_CUT_FROM) if kind is Kind.CUT else ()
+        after = random.choice(_STEPS) if kind not in _OPERATIONS and random.random() < 0.2 else ""
+        for_s = random.uniform(0, longest_s)
+        faults.append(Fault(at_s, kind, tuple(machines), for_s, peers, after))
 
     for _ in range(random.randint(0, 2)):
         add(random.choice(_OPERATIONS), [WRITER], 0)

@@ -1,6 +1,6 @@
-"""Scripted scenarios: stories that each teach a part of the protocol, and rare coincidences."""
+"""Scripted scenarios that each teach a part of the protocol."""
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from tests.simulation.scenario import NODES, WRITER, Fault, Kind, Scenario
 
@@ -26,7 +26,7 @@ STORIES = {
         "truncate what they alone had: no commit in it was acknowledged. db-1 learns of the new "
         "epoch from the first node that refuses it.",
         scenario=script(
-            (0.5, Kind.LEAVE_WRITER, ("control", *NODES[:4]), 4.0),
+            (0.5, Kind.CUT, ("control", *NODES[:4]), 4.0, (WRITER,)),
             (0.5, Kind.FREEZE, ("db-2",), 1.0),
             (1.5, Kind.ISOLATE, NODES[4:], 2.5),
             commits_per_s=10,
@@ -76,25 +76,3 @@ STORIES = {
         shows=("branch created", "loses its disk", "branch created", "copy rebuilt"),
     ),
 }
-
-_RACE = STORIES["fence-races-append"].scenario
-RARE = {
-    "power-cut-in-a-truncation": replace(
-        _RACE, faults=(*_RACE.faults, Fault(3.9, Kind.POWER_CUT_AT_SYNC, NODES[4:], 3.0))
-    ),
-    "slow-rebuild-without-a-zone": script(
-        (0.1, Kind.KILL, NODES[4:], 16.0),
-        *((0.2, Kind.BULK_LOAD, (WRITER,)) for _ in range(4)),
-        (5.0, Kind.LOSE_DISK, ("sn-2",), 0.1),
-        (5.0, Kind.SLOW, ("sn-2",), 10.0),
-        page_copies=3,
-    ),
-    "lost-copy-of-a-waiting-commit": script(
-        (0.1, Kind.KILL, ("control", *NODES[4:]), 8.0),
-        (1.0, Kind.KILL, ("sn-4",), 5.0),
-        (2.0, Kind.LOSE_DISK, ("sn-1",), 0.1),
-    ),
-    "all-disks-full": script((0.5, Kind.FILL_DISK, NODES, 2.0)),
-}
-"""Coincidences of faults that a random scenario seldom has."""
-SCRIPTS = {name: story.scenario for name, story in STORIES.items()} | RARE

@@ -10,7 +10,8 @@ import sys
 import pytest
 
 from tests.durations import TESTS
-from tests.simulation.mutations import MUTATIONS
+from tests.simulation.mutations import BEYOND_THE_SIMULATION, MUTATIONS
+from tests.simulation.scripts import RARE
 from tests.simulation.stories import STORIES
 
 
@@ -21,9 +22,8 @@ def run(module, *arguments, status=0):
     return ended.stdout
 
 
-@pytest.mark.parametrize("count", [40, pytest.param(2000, marks=pytest.mark.long)])
-def test_random_scenarios(count):
-    assert f"{count} seeds, 0 failed" in run("tests.simulation", "seeds", f"1-{count}")
+def test_random_scenarios():
+    assert "40 seeds, 0 failed" in run("tests.simulation", "seeds", "1-40")
 
 
 def test_a_seed_decides_everything():
@@ -39,8 +39,24 @@ def test_each_story_shows_its_lesson():
     assert run("tests.simulation", "stories").count("every invariant holds") == len(STORIES)
 
 
-def test_each_mutation_is_caught():
-    assert re.findall(r"(?m)^([\w-]+), seed", run("tests.simulation", "mutations")) == [*MUTATIONS]
+def test_each_rare_coincidence_is_survived():
+    assert run("tests.simulation", "scripts").count("every invariant holds") == len(RARE)
+
+
+@pytest.mark.parametrize(
+    "names",
+    [["any-four-complete-a-branch", "quorum-of-three"], pytest.param([], marks=pytest.mark.long)],
+    ids=["two", "all"],
+)
+def test_each_mutation_is_caught(names):
+    caught = re.findall(r"(?m)^([\w-]+), seed", run("tests.simulation", "mutations", *names))
+    assert caught == (names or [*MUTATIONS])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("test", BEYOND_THE_SIMULATION, ids=lambda test: test.rpartition("/")[2])
+def test_each_other_mutation_fails_its_test(test):
+    assert " failed" in run("tests.simulation.mutations", test, status=pytest.ExitCode.TESTS_FAILED)
 
 
 def test_a_failure_shrinks_to_its_cause():
@@ -50,7 +66,7 @@ def test_a_failure_shrinks_to_its_cause():
     assert [kind in told for kind in ("sn-1 is killed", "loses its disk")] == [True, False]
 
 
-@pytest.mark.parametrize("module", ["quorum.play", "quorum.regions", "control_plane.play"])
+@pytest.mark.parametrize("module", ["quorum.regions", "control_plane.play"])
 def test_the_models_of_make_simulate_start(module):
     assert f"-m tests.{module} " in (TESTS.parent / "Makefile").read_text()
     assert "1 seeds, 0 with a breach" in run(f"tests.{module}", "1")

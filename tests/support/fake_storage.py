@@ -211,6 +211,9 @@ class FakeStorageNode(
         self.appends.append((at, len(data), vdl))
         return storage_pb2.AppendResponse(ack=storage_pb2.AppendAck(scl=self.state.scl))
 
+    def answer(self, transport, response):
+        transport.write(response)
+
     async def GetLog(self, request: Any, context: Any) -> AsyncIterator[storage_pb2.LogChunk]:
         await self._enter("GetLog", request.volume)
         if request.lineage_epoch:
@@ -350,7 +353,7 @@ class _AppendStream(asyncio.Protocol):
     def data_received(self, data):
         for body in self._reader.feed(data):
             response = self._node.append(storage_pb2.AppendRequest.FromString(body))
-            self.transport.write(frame(response.SerializeToString()))
+            self._node.answer(self.transport, frame(response.SerializeToString()))
 
 
 @asynccontextmanager

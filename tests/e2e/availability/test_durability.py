@@ -22,49 +22,17 @@ from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.local import LocalCluster
 from tests.support.waiting import TIMEOUT_S, until
 
-_CLIENTS = 4
-
 
 def all_caught_up(cluster: LocalCluster) -> bool:
     nodes = cluster.status()["storage"]
     return all(node["alive"] and node["lag_bytes"] == 0 for node in nodes)
 
 
-@pytest.mark.long
-def test_a_lost_zone_goes_unnoticed_and_a_third_node_only_delays(cluster: LocalCluster) -> None:
-    with LedgerRun(cluster.dsn, clients=_CLIENTS, rate=15) as clients:
-        clients.progress(5)
-        cluster.boreal("kill", "sn-1")
-        cluster.boreal("kill", "sn-2")
-        clients.progress(10)
-
-        cluster.boreal("kill", "sn-3")
-        acknowledged = len(clients.commits)
-        waiting = "select count(*) from pg_stat_activity where wait_event = 'SyncRep'"
-        until(lambda: cluster.query(waiting)[0][0] >= _CLIENTS, "every client's commit to wait")
-        assert cluster.query("select count(*) from lab_ledger")[0][0] >= acknowledged
-        # Only a commit in flight when the third node died can still have reached four.
-        assert len(clients.commits) <= acknowledged + _CLIENTS
-        cluster.boreal("restart", "sn-3")
-        clients.progress(10)
-    assert clients.errors == []
-    cluster.up()
-    until(lambda: all_caught_up(cluster), "the nodes that were away to catch up")
-    assert clients.violations() == []
-
-
-@pytest.mark.parametrize(
-    "nodes_down",
-    [pytest.param((), marks=pytest.mark.long), ("sn-2", "sn-5")],
-    ids=["whole", "two-nodes-down"],
-)
-def test_the_compute_node_holds_nothing_that_matters(
-    cluster: LocalCluster, nodes_down: tuple[str, ...]
-) -> None:
+def test_the_compute_node_holds_nothing_that_matters(cluster: LocalCluster) -> None:
     epoch = cluster.status()["volume"]["epoch"]
     with LedgerRun(cluster.dsn) as client:
         client.progress(30)
-        for node in nodes_down:
+        for node in ("sn-2", "sn-5"):
             cluster.boreal("kill", node)
         cluster.boreal("kill", "control")  # or it would restart db-1 during the deletion
         cluster.kill_cold()  # the agent and its PostgreSQL

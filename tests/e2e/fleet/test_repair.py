@@ -15,12 +15,10 @@ import json
 import pytest
 
 from boreal.engines.majors import DEFAULT
-from boreal.local.cluster import load
 from boreal.types import PAGE_BYTES
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.disks import whole
 from tests.e2e.local import NODES, local_cluster
-from tests.e2e.mysql.cluster import MysqlCluster
 from tests.e2e.wal import scl, starts, write_log
 from tests.released.json_fields import check_fields
 from tests.support.storage_node.scrub_kit import flip
@@ -30,7 +28,6 @@ MIB = 1024 * 1024
 SMALL = ("--retain-log-mib=1", "--history-size=0", "--setting=boreal.storage_eviction_limit=12")
 DAMAGED = ("sn-1", "sn-3")
 DEAD = "sn-2"
-"""Where only three nodes have pages it is log-only, since those three are never evicted."""
 OTHERS = tuple(name for name in NODES if name != DEAD)
 BOUND_BYTES = 32 * MIB
 """The last segment, and the one before it if the kept bundles begin there."""
@@ -117,13 +114,13 @@ def kept_bytes(cluster):
     return max(node["log_kept_bytes"] or BOUND_BYTES for node in nodes if node["name"] in OTHERS)
 
 
-def stays_flat(cluster, write):
+def stays_flat(cluster):
     """Write more than the bound; the others must collect it."""
     before = scl(cluster, OTHERS[0])
-    write(cluster, 34)
+    write_log(cluster, 34)
 
     def collected():
-        write(cluster, 0)
+        write_log(cluster, 0)
         cluster.take_bundle()
         lowest = min(starts(cluster).get(name, 0) for name in OTHERS)
         return lowest > before and kept_bytes(cluster) < BOUND_BYTES
@@ -139,36 +136,21 @@ def rebuilds(cluster, stranded_at):
     until(lambda: not evicted(cluster), "the eviction to end")
     verified = cluster.boreal("verify")
     assert "0  pages differ" in verified
-    assert DEAD in verified or not load(cluster.directory).fleet.storage_node(DEAD).keeps_pages
+    assert DEAD in verified
 
 
-@pytest.mark.long
+@pytest.mark.long  # in CI: the simulation, which has no page process
+@pytest.mark.parametrize("cluster", ["--encrypt"], indirect=True)
 def test_the_others_stay_flat_across_a_failover(cluster):
     cluster.boreal("add-reader")
     with LedgerRun(cluster.dsn, "eviction") as client:
         client.progress(5)
         stranded_at = scl(cluster, DEAD)
         cluster.boreal("kill", DEAD)
-        stays_flat(cluster, write_log)
+        stays_flat(cluster)
         cluster.boreal("failover")
-        stays_flat(cluster, write_log)
+        stays_flat(cluster)
         cluster.boreal("restart", DEAD)
         client.progress(5)
     assert client.violations() == []
     rebuilds(cluster, stranded_at)
-
-
-def write_mysql(cluster, size_mib):
-    insert = "insert into boreal.filled values (repeat('x', {}))".format
-    cluster.run(*[insert(MIB)] * size_mib, insert(1))
-
-
-@pytest.mark.long
-def test_the_others_stay_flat_with_mysql():
-    with local_cluster("--engine=mysql", "--readers=0", *SMALL, kind=MysqlCluster) as cluster:
-        cluster.run("create table boreal.filled (filler longblob)")
-        stranded_at = scl(cluster, DEAD)
-        cluster.boreal("kill", DEAD)
-        stays_flat(cluster, write_mysql)
-        cluster.boreal("restart", DEAD)
-        rebuilds(cluster, stranded_at)

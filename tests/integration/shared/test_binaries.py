@@ -135,7 +135,10 @@ def test_any_damaged_file_is_made_again(open_directory: Path, mode: int, damage)
     (home / "bin" / "postgres").chmod(mode)
     found = find_binaries(ours, str(home))
     files = {path: path.read_bytes() for path in found.home.rglob("*") if path.is_file()}
-    for path in filter(Path.is_file, list(ours.rglob("*"))):
+    # Each repair makes the whole tree again, so the kinds of damage divide the files among them.
+    for path in sorted(filter(Path.is_file, ours.rglob("*")))[
+        DAMAGES.index(damage) :: len(DAMAGES)
+    ]:
         (Path.unlink if path.is_symlink() else damage)(path)
         assert find_binaries(ours, str(home)) == found
         assert {each: each.read_bytes() for each in files} == files

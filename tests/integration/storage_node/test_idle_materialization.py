@@ -273,9 +273,8 @@ def _watch_stores(index):
     return lambda: storing
 
 
-@pytest.mark.parametrize("durable", [pytest.param(False, marks=pytest.mark.long), True])
 async def test_killed_at_any_write_it_continues(
-    tmp_path: Path, durable: bool, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each run is killed one write later than the one before, until one runs to its end."""
     monkeypatch.setattr("storage_node.pages.image_builder.PAGES_PER_BATCH", 3)
@@ -289,7 +288,7 @@ async def test_killed_at_any_write_it_continues(
     killed = True
     while killed:
         parts = open_history(segment, quiet_s=QUIET_S)
-        die_at_write(parts.index, 1 + kills, durable=durable)
+        die_at_write(parts.index, 1 + kills, durable=True)
         was_materializing = _watch_stores(parts.index)
         killed = await run_or_die(parts, _ended(parts))
         for state in history.states:

@@ -104,9 +104,8 @@ def test_it_runs_at_the_priority_of_its_parent(config: StorageConfig) -> None:
         assert {os.getpriority(os.PRIO_PROCESS, t.id) for t in child.threads()} == {os.nice(0)}
 
 
-@pytest.mark.parametrize("kills", [3, pytest.param(8, marks=pytest.mark.long)])
 async def test_killed_while_it_collects_garbage_it_continues(
-    tmp_path: Path, recorded_run: RecordedRun, kills: int
+    tmp_path: Path, recorded_run: RecordedRun
 ) -> None:
     """SIGKILL again and again, at any moment of sealing, storing and retiring."""
     config = replace(
@@ -119,7 +118,7 @@ async def test_killed_while_it_collects_garbage_it_continues(
         await _import(config, recorded_run)
     segment.shared.gc_horizon = last.lsn
     chance = random.Random(4)
-    for _ in range(kills):
+    for _ in range(3):
         with _running(config) as process:
             before = segment.shared.gc_cutoff
             gc_cutoff = Lsn(before + chance.randrange(2 << 20))

@@ -74,6 +74,7 @@ class Node:
         *,
         volume: str = VOLUME,
         epoch: int = EPOCH,
+        lineage_epoch: int = 0,
         timeout_s: float = TIMEOUT_S,
     ) -> list[storage_pb2.PageImages]:
         request = storage_pb2.GetPagesRequest(
@@ -82,6 +83,7 @@ class Node:
             first_block=first,
             count=count,
             lsn=lsn,
+            lineage_epoch=lineage_epoch,
         )
         async with page_stream_client(self.stream_port) as client:
             return await client.images(client.begin(request, timeout_s))
@@ -290,6 +292,16 @@ async def test_a_read_waits_for_its_lsn(
     send_vdl(segment, later)
     await node.volumes.wake()
     assert len(await waiting) == 1
+
+
+async def test_a_reader_proves_durable_only_wal_of_its_lineage(node, segment, recorded_run):
+    await node.import_pages(import_messages(recorded_run))
+    later = recorded_run.snapshots[1].lsn
+    append(segment, recorded_run, later, recorded_run.snapshots[0].lsn)
+    await node.volumes.wake()
+    with pytest.raises(errors.NotIndexedYet):
+        await node.pages(later, lineage_epoch=EPOCH + 1, timeout_s=0.5)
+    assert len(await node.pages(later, lineage_epoch=EPOCH)) == 1
 
 
 async def test_an_import_can_be_repeated_and_not_changed(

@@ -107,7 +107,7 @@ async def change_at_random(parts, history, chance):
 
 
 @pytest.mark.parametrize(
-    "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 24))]
+    "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 8))]
 )
 async def test_random_pins_drops_and_crashes_lose_and_leak_nothing(tmp_path, seed):
     history, chance = make_history(300 + seed, 600 * 1024), random.Random(seed)

@@ -135,6 +135,12 @@ def test_nothing_goes_that_is_not_known_to_be_durable(tmp_path: Path) -> None:
     assert segment.shared.gc_horizon == segment_at(1.5)
 
 
+def test_an_evicted_node_keeps_its_gc_horizon(segment):
+    # Its own WAL may end inside a record, whose beginning a power failure can take.
+    assert trimmed(segment, pgmrpl=segment_at(6), redo=segment_at(6)) == []
+    assert segment.shared.gc_horizon == 0
+
+
 def test_the_gc_horizon_never_falls(segment: Segment) -> None:
     trimmed(segment, pgmrpl=segment_at(3), redo=segment_at(2))
     trimmed(segment, pgmrpl=segment_at(1), redo=segment_at(1))

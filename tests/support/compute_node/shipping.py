@@ -39,7 +39,7 @@ class Shipping:
     async def idle(self) -> None:
         """Wait until no append is in flight, not even an empty one that renews the lease."""
         links = self.shipper._links.values()
-        await until_async(lambda: all(link._in_flight is None for link in links))
+        await until_async(lambda: not any(link.appends_in_flight for link in links))
 
     async def durable(self) -> None:
         """Wait until all that was pushed is durable."""
@@ -53,7 +53,7 @@ class Shipping:
 
 @asynccontextmanager
 async def shipping_to_six(
-    *, buffer_bytes: int = 64 * MIB, down: int = 0, ack_timeout_s: float = 5.0, tls: bool = False
+    *, buffer_bytes: int = 64 * MIB, down: int = 0, tls: bool = False, **timing: float
 ) -> AsyncIterator[Shipping]:
     """A shipper and six nodes; the last `down` of them are not started."""
     nodes = [FakeStorageNode(f"sn-{n}", free_ports(2)) for n in range(1, 7)]
@@ -66,7 +66,7 @@ async def shipping_to_six(
         members=[node.address for node in nodes],
         on_vdl=vdls.append,
         buffer_bytes=buffer_bytes,
-        timing=LinkTiming(ack_timeout_s=ack_timeout_s),
+        timing=LinkTiming(**timing),
     )
     task = asyncio.create_task(shipper.run())
     made = Shipping(shipper, nodes, vdls, task, bytearray())

@@ -1,6 +1,6 @@
 """A region's volume and the processes that append to it, for the simulator of `regions.py`.
 
-It is coarser than `simulator.py`, so that a run can hold many promotions: a record has one byte,
+It is coarse, so that a run can hold many promotions: a record has one byte,
 and a node answers a call at once or never. A call is late because its process is: no process ever
 learns that it is stale.
 """
@@ -13,7 +13,15 @@ from typing import NamedTuple
 
 from boreal.quorum import SIX_WAY, DurabilityTracker, Lineage, SegmentState, plan_recovery
 from boreal.types import Epoch, Lsn, NodeName
-from tests.support.quorum.parts import LOG_START, NODES, Violation
+
+NODES = tuple(NodeName(f"sn-{number}") for number in range(1, 7))
+FIRST_EPOCH = Epoch(1)
+LOG_START = Lsn(0)
+
+
+class Violation(AssertionError):
+    """An invariant of the volume does not hold."""
+
 
 Log = tuple[int, ...]
 """Each record is a number that no other record of the run has."""

@@ -25,8 +25,16 @@ from typing import NamedTuple
 from boreal.quorum import SIX_WAY, Lineage, SegmentState, terms
 from boreal.quorum.terms import Term, next_term, term_of, term_start
 from boreal.types import Epoch, NodeName
-from tests.support.quorum.parts import FIRST_EPOCH, NODES, Violation
-from tests.support.quorum.region_volume import Appender, Final, Log, Recovery, Volume
+from tests.support.quorum.region_volume import (
+    FIRST_EPOCH,
+    NODES,
+    Appender,
+    Final,
+    Log,
+    Recovery,
+    Violation,
+    Volume,
+)
 
 _ALL = 1_000_000
 

@@ -92,6 +92,13 @@ def test_a_fenced_node_still_tells_its_history() -> None:
     assert len(view.holders) == 3
 
 
+def test_fenced_nodes_make_nothing_durable():
+    # Two of the four may have copied this WAL after the new writer planned without it.
+    holding = [state(ONE, 500)] * 4
+    assert view_log(positions(*holding)).durable == LOG_START + 500
+    assert view_log(positions(*holding[1:], holding[0].fence(Epoch(2)))).durable == LOG_START
+
+
 # --- the source ---------------------------------------------------------------------------------
 
 

@@ -228,6 +228,20 @@ def test_a_copy_from_an_earlier_membership_does_not_finish_the_change():
     assert world.group.joiner is None
 
 
+def test_a_report_from_before_it_was_the_learner_announces_no_node():
+    world = World()
+    drain(world, "n0")
+    run(world, lambda group: group.learner)
+    learner = world.group.learner.name
+    world.copies[learner] = Copy(promised=0, in_progress=True, caught_up=True)
+    world.change(learner, copies={VOLUME: world.copies[learner]}, knows_groups=False)
+    world.tick()
+    assert world.group.learner
+    world.change(learner, knows_groups=True)
+    world.tick()
+    assert world.group.joiner.name == learner
+
+
 def test_the_registry_refuses_group_changes_that_break_its_invariants():
     world = World()
     nodes = {name: view.node for name, view in world.fleet.items()}

@@ -11,8 +11,7 @@ import pytest
 from boreal.quorum import Lineage
 from boreal.quorum.terms import Term, can_follow, divergence, next_term, term_start
 from boreal.types import Epoch
-from tests.support.quorum.parts import NODES, Violation
-from tests.support.quorum.region_volume import Appender, Final, Recovery, Volume
+from tests.support.quorum.region_volume import NODES, Appender, Final, Recovery, Violation, Volume
 from tests.support.quorum.regions import RegionRules, run_global_seed
 
 FIRST, SECOND = next_term(Term(0), 1), next_term(Term(0), 2)

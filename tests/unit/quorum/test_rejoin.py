@@ -1,6 +1,6 @@
 """What a segment that lost everything must hold before it counts again.
 
-That this is enough, and less is not, the simulator shows: test_interleavings and test_simulator.
+That this is enough, and less is not, tests/simulation shows.
 """
 
 from __future__ import annotations
