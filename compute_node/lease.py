@@ -10,7 +10,7 @@ The shim checks the first two in each backend after it receives a client's messa
 4. The time from which commits wait for a secondary region (`shipping.commit_gate`).
 5. The number of remote_apply commits in progress. The server writes this one.
 6. The flag by which clients' writes are refused for lack of space (`shipping.disk_full`).
-7. The number of DROP and TRUNCATE statements begun under that flag. The server writes this too.
+7. How long after a group of commits the server may send the next (`shipping.group_commit`).
 """
 
 from __future__ import annotations
@@ -32,8 +32,8 @@ from boreal.types import Lsn
 from compute_node.orders import Orders
 
 _SUFFIX = ".lease"
-_UNTIL, _DRAINING, _DURABLE, _COMMITS_UNTIL, _REMOTE_APPLY, _DISK_FULL = range(6)
-_REMEDY_AT, _REMEDY_BYTES = 48, 400
+_UNTIL, _DRAINING, _DURABLE, _COMMITS_UNTIL, _REMOTE_APPLY, _DISK_FULL, _GROUP_INTERVAL = range(7)
+_REMEDY_AT, _REMEDY_BYTES = 56, 400
 _BYTES = _REMEDY_AT + _REMEDY_BYTES
 _NANOSECONDS = 1_000_000_000
 NOT_NEEDED = 0
@@ -70,7 +70,7 @@ class Lease:
         self._words = words_of(self._memory)
         self._words[_UNTIL], self._words[_DRAINING] = NOT_NEEDED, 0
         self._words[_DURABLE], self._words[_COMMITS_UNTIL] = 0, NOT_NEEDED
-        self._words[_REMOTE_APPLY] = self._words[_DISK_FULL] = 0
+        self._words[_REMOTE_APPLY] = self._words[_DISK_FULL] = self._words[_GROUP_INTERVAL] = 0
 
     def hold_back(self) -> None:
         """Hold back all client messages until the next successful `renew`."""
@@ -99,6 +99,12 @@ class Lease:
     def durable_word(self) -> ctypes.c_uint64:
         """The shared word that holds the VDL, for the commit thread. It keeps the file mapped."""
         return ctypes.c_uint64.from_buffer(self._memory, 8 * _DURABLE)
+
+    def set_group_interval(self, interval_s: float) -> None:
+        """Let the server send a group of commits so long after the last; with 0, only once that one
+        is durable.
+        """
+        self._words[_GROUP_INTERVAL] = math.ceil(interval_s * 1e6)
 
     def limit_commits(self, until: float) -> None:
         """Make commits wait from this monotonic time on, which may be infinite."""

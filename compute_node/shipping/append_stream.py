@@ -68,7 +68,7 @@ class AppendStream(asyncio.Protocol):
         self.end(Unreachable(f"{self._peer} closed the connection" + (f": {exc}" if exc else "")))
 
     def write(self, data: bytes) -> None:
-        """Send a frame. At most one append is in flight, so the write buffer stays small."""
+        """Send a frame. The link limits the WAL in flight, and so the write buffer."""
         self._detach()
         if self._transport is not None and not self.ended.done():
             self._transport.write(data)

@@ -12,7 +12,7 @@
  * Invariants:
  * - The ring is written only up to `limit`, which Python never lowers. So no WAL is overwritten
  *   that is not durable, or that Python may read.
- * - A node is sent only WAL that is in the ring, from its SCL on.
+ * - A node is sent only WAL that is in the ring, and without a gap.
  * - The VDL only rises, to an SCL that a majority has reached, and never past the received WAL.
  *
  * wal_buffer.py, outbox.py and `DurabilityTracker` are the reference. test_commit_thread.py
@@ -33,6 +33,7 @@
 #include "invariant.h"
 
 #define EXPORT __attribute__((visibility("default")))
+#define NEVER UINT64_MAX
 
 enum { LENGTH_BYTES = 4, WRITE_IO_BYTES = 4096 }; /* frames.py, group_commit.py */
 
@@ -72,6 +73,12 @@ static uint64_t
 min(uint64_t one, uint64_t other)
 {
 	return one < other ? one : other;
+}
+
+static uint64_t
+max(uint64_t one, uint64_t other)
+{
+	return one > other ? one : other;
 }
 
 static uint64_t
@@ -118,6 +125,22 @@ observe(struct histogram *histogram, uint64_t value)
 
 	histogram->counts[min((shift << (BUCKET_BITS - 1)) + (value >> shift), BUCKETS - 1)]++;
 	histogram->sum += value;
+}
+
+static void
+enqueue(struct queue *queue, uint64_t start, uint64_t end)
+{
+	CHECK_INVARIANT(queue->count < MAX_IN_FLIGHT, "a queue has room for what is in flight");
+	queue->spans[queue->count++] = (struct span){start, end, clock_ns(CLOCK_MONOTONIC)};
+}
+
+static struct span
+dequeue(struct queue *queue)
+{
+	const struct span oldest = queue->spans[0];
+
+	memmove(queue->spans, queue->spans + 1, --queue->count * sizeof *queue->spans);
+	return oldest;
 }
 
 static void
@@ -242,9 +265,8 @@ receive_wal(struct commit_thread *thread)
 	}
 	else
 		append_wal(&thread->wal, source->received, (size_t) more);
-	if (thread->wal.end > before && thread->arrival_count < MAX_ARRIVALS)
-		thread->arrivals[thread->arrival_count++] =
-			(struct arrival){thread->wal.end, clock_ns(CLOCK_MONOTONIC)};
+	if (thread->wal.end > before && thread->arrivals.count < MAX_IN_FLIGHT)
+		enqueue(&thread->arrivals, before, thread->wal.end);
 	return is_steady;
 }
 
@@ -262,22 +284,49 @@ write_frame(struct link *link)
 	return true;
 }
 
-/* Send a node the released WAL that it lacks, up to one append. */
+/* Where a node's next append begins. */
+static uint64_t
+sent_end(const struct link *link)
+{
+	const struct queue *sent = &link->in_flight;
+
+	return sent->count ? max(link->scl, sent->spans[sent->count - 1].end) : link->scl;
+}
+
+/* Whether a node lacks released WAL, and may be sent it now (StorageLink.kick). */
+static bool
+takes_append(const struct commit_thread *thread, const struct link *link)
+{
+	const uint64_t unacknowledged = sent_end(link) - link->scl;
+
+	if (link->channel.socket < 0 || link->unsent_at < link->frame_bytes ||
+		sent_end(link) >= thread->groups.end)
+		return false;
+	if (!link->may_overlap)
+		return link->in_flight.count == 0;
+	return link->in_flight.count < MAX_IN_FLIGHT &&
+		   unacknowledged < (thread->groups.interval_ns ? MAX_UNACKNOWLEDGED_BYTES : 1);
+}
+
+/* Send a node the released WAL that it lacks, up to one append; or first an empty one. */
 static bool
 send_append(struct commit_thread *thread, struct link *link)
 {
 	const struct wal *wal = &thread->wal;
-	const size_t bytes = min(thread->groups.end - link->scl, MAX_APPEND_BYTES);
-	const size_t from = link->scl % wal->capacity_bytes;
+	const uint64_t start = sent_end(link);
+	const bool is_probe =
+		link->wants_probe && link->may_overlap && link->in_flight.count + 1 < MAX_IN_FLIGHT;
+	const size_t bytes = is_probe ? 0 : min(thread->groups.end - start, MAX_APPEND_BYTES);
+	const size_t from = start % wal->capacity_bytes;
 	const size_t until_wrap = min(bytes, wal->capacity_bytes - from);
 	uint8_t *at = link->frame + LENGTH_BYTES;
 
-	if (link->scl < wal->start)
+	if (start < wal->start)
 		return false; /* it has to catch up from its peers */
-	CHECK_INVARIANT(link->scl < thread->groups.end && thread->groups.end <= wal->end,
+	CHECK_INVARIANT(start < thread->groups.end && thread->groups.end <= wal->end,
 					"only received WAL is sent");
 	at = mempcpy(at, thread->header, thread->header_bytes);
-	at = put_field(at, REQUEST_START, link->scl);
+	at = put_field(at, REQUEST_START, start);
 	at = put_field(at, REQUEST_VDL, thread->vdl);
 	at = put_field(at, REQUEST_DATA, bytes);
 	at = mempcpy(at, wal->ring + from, until_wrap);
@@ -286,13 +335,16 @@ send_append(struct commit_thread *thread, struct link *link)
 	link->frame_bytes = (size_t) (at - link->frame);
 	put_big_endian(link->frame, link->frame_bytes - LENGTH_BYTES, LENGTH_BYTES);
 
-	link->in_flight = true;
-	link->sent_end = link->scl + bytes;
+	enqueue(&link->in_flight, start, start + bytes); /* first: the lease counts from here */
 	link->sent_vdl = thread->vdl;
-	link->sent_ns = clock_ns(CLOCK_MONOTONIC); /* before the write: the lease counts from here */
-	link->batches++;
-	link->shipped_bytes += bytes;
-	observe(&thread->batch_bytes, bytes);
+	if (is_probe)
+		link->wants_probe = false;
+	else
+	{
+		link->batches++;
+		link->shipped_bytes += bytes;
+		observe(&thread->batch_bytes, bytes);
+	}
 	return write_frame(link);
 }
 
@@ -315,31 +367,51 @@ parse_ack(const uint8_t *at, size_t bytes, uint64_t *scl)
 	return true;
 }
 
+/* Count the first received response, which answers the oldest append in flight. */
 static bool
-receive_ack(struct commit_thread *thread, struct link *link)
+count_ack(const struct commit_thread *thread, struct link *link, size_t bytes)
+{
+	const bool is_sent = link->in_flight.count > (link->unsent_at < link->frame_bytes);
+	struct span sent;
+	uint64_t scl;
+
+	if (!is_sent || !parse_ack(link->response + LENGTH_BYTES, bytes - LENGTH_BYTES, &scl) ||
+		scl < max(link->scl, link->in_flight.spans[0].end) || scl > thread->wal.end)
+		return false;
+	sent = dequeue(&link->in_flight);
+	link->heard_ns = clock_ns(CLOCK_MONOTONIC);
+	if (sent.start < sent.end)
+	{
+		observe(&link->acks_us, (link->heard_ns - sent.at_ns) / 1000);
+		link->may_overlap |= link->in_flight.count == 0;
+	}
+	else
+		link->round_trip_ns = link->heard_ns - sent.at_ns;
+	link->response_bytes -= bytes;
+	memmove(link->response, link->response + bytes, link->response_bytes);
+	store(&link->contact_ns, sent.at_ns);
+	store(&link->scl, scl);
+	return true;
+}
+
+static bool
+receive_acks(const struct commit_thread *thread, struct link *link)
 {
 	const ssize_t more = boreal_channel_read(&link->channel, link->response + link->response_bytes,
 											 RESPONSE_BYTES - link->response_bytes);
-	uint64_t bytes, scl;
 
 	if (more == CHANNEL_ENDED)
 		return false;
 	link->response_bytes += (size_t) more;
-	if (link->response_bytes < LENGTH_BYTES)
-		return true;
-	bytes = LENGTH_BYTES + get_big_endian(link->response, LENGTH_BYTES);
-	if (link->response_bytes < bytes)
-		return bytes <= RESPONSE_BYTES;
-	if (link->response_bytes > bytes || !link->in_flight || link->unsent_at < link->frame_bytes ||
-		!parse_ack(link->response + LENGTH_BYTES, bytes - LENGTH_BYTES, &scl) ||
-		scl < link->sent_end || scl > thread->wal.end)
-		return false;
-	link->heard_ns = clock_ns(CLOCK_MONOTONIC);
-	if (link->sent_end > link->scl)
-		observe(&link->acks_us, (link->heard_ns - link->sent_ns) / 1000);
-	link->in_flight = link->response_bytes = 0;
-	store(&link->contact_ns, link->sent_ns);
-	store(&link->scl, scl);
+	while (link->response_bytes >= LENGTH_BYTES)
+	{
+		const uint64_t bytes = LENGTH_BYTES + get_big_endian(link->response, LENGTH_BYTES);
+
+		if (link->response_bytes < bytes)
+			return bytes <= RESPONSE_BYTES / MAX_IN_FLIGHT;
+		if (!count_ack(thread, link, bytes))
+			return false;
+	}
 	return true;
 }
 
@@ -369,19 +441,14 @@ count_durable(struct commit_thread *thread)
 {
 	struct groups *groups = &thread->groups;
 	const uint64_t now_ns = clock_ns(CLOCK_MONOTONIC);
-	size_t done = 0;
 
-	if (groups->began_ns && thread->vdl >= groups->end)
+	while (groups->in_flight.count && groups->in_flight.spans[0].end <= thread->vdl)
 	{
 		groups->durable++;
-		groups->took_ns += now_ns - min(groups->began_ns, now_ns);
-		groups->began_ns = 0;
+		groups->took_ns += now_ns - min(dequeue(&groups->in_flight).at_ns, now_ns);
 	}
-	for (; done < thread->arrival_count && thread->arrivals[done].end <= thread->vdl; done++)
-		observe(&thread->commits_us, (now_ns - thread->arrivals[done].at_ns) / 1000);
-	thread->arrival_count -= done;
-	memmove(thread->arrivals, thread->arrivals + done,
-			thread->arrival_count * sizeof *thread->arrivals);
+	while (thread->arrivals.count && thread->arrivals.spans[0].end <= thread->vdl)
+		observe(&thread->commits_us, (now_ns - dequeue(&thread->arrivals).at_ns) / 1000);
 }
 
 static bool
@@ -404,29 +471,46 @@ advance_vdl(struct commit_thread *thread)
 	return is_acknowledged;
 }
 
-/* Release the pending WAL as a group, unless one is in flight (group_commit.py). */
+/* The time until the pending WAL is released as a group, or NEVER (group_commit.py). */
+static uint64_t
+until_next_group_ns(const struct commit_thread *thread)
+{
+	const struct groups *groups = &thread->groups;
+	const uint64_t count = groups->in_flight.count;
+	uint64_t due_ns;
+
+	if (groups->end == thread->wal.end)
+		return NEVER;
+	if (count == 0)
+		return 0;
+	if (groups->interval_ns == 0 || count == MAX_IN_FLIGHT)
+		return NEVER;
+	due_ns = groups->in_flight.spans[count - 1].at_ns + groups->interval_ns;
+	return due_ns - min(due_ns, clock_ns(CLOCK_MONOTONIC));
+}
+
 static void
 release_group(struct commit_thread *thread)
 {
 	struct groups *groups = &thread->groups;
 	const uint64_t bytes = thread->wal.end - groups->end;
 
-	if (thread->vdl < groups->end || !bytes)
-		return;
+	enqueue(&groups->in_flight, groups->end, thread->wal.end);
 	groups->end += bytes;
-	groups->began_ns = clock_ns(CLOCK_MONOTONIC);
 	groups->write_ios += (bytes + WRITE_IO_BYTES - 1) / WRITE_IO_BYTES;
 	groups->sent_bytes += bytes;
 }
 
 /* --- the loop --------------------------------------------------------------------------------- */
 
-enum { STOP, SOURCE, FIRST_LINK }; /* places in the array for poll() */
+enum { STOP, SOURCE, FIRST_LINK }; /* places in the array for ppoll() */
 
 static bool
 wait_for_events(const struct commit_thread *thread, struct pollfd *events)
 {
 	const bool takes_wal = has_room(&thread->wal);
+	const uint64_t wait_ns = until_next_group_ns(thread);
+	const struct timespec timeout = {wait_ns / 1000000000, wait_ns % 1000000000};
 
 	/* With no append to wait for, nothing would wake the thread once Python raises the limit. */
 	if (!takes_wal && thread->vdl == thread->wal.end)
@@ -438,13 +522,15 @@ wait_for_events(const struct commit_thread *thread, struct pollfd *events)
 	{
 		const struct link *link = &thread->links[number];
 
-		/* An acknowledgement is one TLS record, so OpenSSL never holds another one back. */
+		/* All acknowledgements fit into `response`, so OpenSSL never holds one back. */
 		events[FIRST_LINK + number] = (struct pollfd){
 			.fd = (int) link->channel.socket,
 			.events = link->unsent_at < link->frame_bytes ? POLLIN | POLLOUT : POLLIN,
 		};
 	}
-	return poll(events, FIRST_LINK + thread->link_count, -1) >= 0 || errno == EINTR;
+	return ppoll(events, FIRST_LINK + thread->link_count, wait_ns == NEVER ? NULL : &timeout,
+				 NULL) >= 0 ||
+		   errno == EINTR;
 }
 
 static bool
@@ -456,21 +542,18 @@ handle_events(struct commit_thread *thread, const struct pollfd *events)
 		const short happened = events[FIRST_LINK + number].revents;
 
 		if ((happened & POLLOUT && !write_frame(link)) ||
-			(happened & ~POLLOUT && !receive_ack(thread, link)))
+			(happened & ~POLLOUT && !receive_acks(thread, link)))
 			return false;
 	}
 	/* The VDL first: commits wait for it, and the next appends carry it. */
 	if (!advance_vdl(thread) || (events[SOURCE].revents && !receive_wal(thread)))
 		return false;
-	release_group(thread);
+	if (until_next_group_ns(thread) == 0)
+		release_group(thread);
 	for (size_t number = 0; number < thread->link_count; number++)
-	{
-		struct link *link = &thread->links[number];
-
-		if (link->channel.socket >= 0 && !link->in_flight && link->scl < thread->groups.end &&
-			!send_append(thread, link))
-			return false;
-	}
+		while (takes_append(thread, &thread->links[number]))
+			if (!send_append(thread, &thread->links[number]))
+				return false;
 	return true;
 }
 
@@ -504,7 +587,7 @@ boreal_commit_start(struct commit_thread *thread)
 	return began;
 }
 
-/* Returns once the thread has ended. The thread blocks in nothing but poll(). */
+/* Returns once the thread has ended. The thread blocks in nothing but ppoll(). */
 EXPORT void
 boreal_commit_stop(struct commit_thread *thread)
 {

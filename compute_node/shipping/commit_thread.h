@@ -9,10 +9,11 @@
 enum {
 	MAX_LINKS = 6,
 	MAX_APPEND_BYTES = 1024 * 1024, /* boreal/rpc/frames.py */
-	RESPONSE_BYTES = 32,			/* holds any acknowledgement */
-	RECEIVED_BYTES = 256 * 1024,	/* a walsender's message has at most 128 KiB of WAL */
-	MAX_ARRIVALS = 64,
-	BUCKET_BITS = 5, /* latency.py */
+	MAX_IN_FLIGHT = 64,
+	MAX_UNACKNOWLEDGED_BYTES = 4 * MAX_APPEND_BYTES,
+	RESPONSE_BYTES = 16 * MAX_IN_FLIGHT, /* holds the acknowledgements of all appends in flight */
+	RECEIVED_BYTES = 256 * 1024,		 /* a walsender's message has at most 128 KiB of WAL */
+	BUCKET_BITS = 5,					 /* latency.py */
 	BUCKETS = 34 << (BUCKET_BITS - 1),
 };
 
@@ -22,13 +23,28 @@ struct histogram
 	uint32_t counts[BUCKETS];
 };
 
-/* One storage node. At most one append is in flight, and it begins at `scl`. */
+/* A range of the WAL, and when it was sent or has arrived. */
+struct span
+{
+	uint64_t start, end, at_ns;
+};
+
+struct queue
+{
+	uint64_t count;
+	struct span spans[MAX_IN_FLIGHT]; /* oldest first */
+};
+
+/* One storage node, as in StorageLink. It answers its appends in order. */
 struct link
 {
 	struct channel channel;	  /* its socket is -1 if Python keeps the link; the SCL counts anyway */
 	uint64_t scl, contact_ns; /* shared */
 	uint64_t heard_ns;
-	uint64_t in_flight, sent_end, sent_vdl, sent_ns; /* of the last append */
+	uint64_t round_trip_ns; /* of the last empty append; 0 if none was answered */
+	uint64_t may_overlap, wants_probe;
+	uint64_t sent_vdl;
+	struct queue in_flight;
 	uint8_t *frame;
 	uint64_t unsent_at, frame_bytes; /* the socket has taken `frame` up to `unsent_at` */
 	uint8_t response[RESPONSE_BYTES];
@@ -61,14 +77,9 @@ struct wal
 /* As in GroupCommit. */
 struct groups
 {
-	uint64_t end, began_ns; /* 0: none is in flight */
+	uint64_t end, interval_ns;
+	struct queue in_flight;
 	uint64_t write_ios, sent_bytes, durable, took_ns;
-};
-
-/* WAL that is not durable yet, as in CommitLatency. */
-struct arrival
-{
-	uint64_t end, at_ns;
 };
 
 /*
@@ -89,8 +100,7 @@ struct commit_thread
 	struct wal wal;
 	struct groups groups;
 	struct link links[MAX_LINKS];
-	struct arrival arrivals[MAX_ARRIVALS];
-	uint64_t arrival_count;
+	struct queue arrivals; /* of WAL that is not durable yet, as in CommitLatency */
 	struct histogram commits_us, batch_bytes;
 	pthread_t id;
 };

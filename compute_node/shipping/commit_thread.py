@@ -2,7 +2,8 @@
 
 While attached, it owns the database server's connection, the connections of the streaming links and
 the end of the WAL buffer. Python follows its progress with `poll`, and detaches it before any other
-change. That happens at least twice a second, for the links' timeouts and keepalives.
+change. That happens at least twice a second, for the links' timeouts and keepalives. It is then
+attached again at once, so that a commit after a pause finds it running.
 
 It is an optimization only: Python can do everything that it does, and makes every decision about
 epochs, members, eviction and the lease.
@@ -12,12 +13,14 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
+import math
 import mmap
 import os
 from collections.abc import Mapping
 from contextlib import ExitStack
 from ctypes import c_uint64, c_void_p
 from dataclasses import dataclass
+from time import monotonic
 from typing import Final, Protocol
 
 from boreal.observability import logs
@@ -37,10 +40,11 @@ from compute_node.shipping.outbox import Outbox
 
 UNLIMITED: Final = Lsn(2**64 - 1)
 _ATTACH_AFTER: Final = 2
-"""The number of commit groups that Python handles before it attaches the thread again.
-
-Without this delay, a recurring event would start a new thread each time.
+"""The number of commit groups that Python handles before it attaches the thread, if that has ended
+by itself or could not be attached. Otherwise a recurring event would start a thread each time.
 """
+_IDLE_S: Final = 10.0
+"""The time without a commit after which the thread is no longer attached again at once."""
 _WAKEUPS_PER_RESERVATION: Final = 4
 """How often the thread wakes Python while it fills its reserved room in the WAL buffer.
 
@@ -107,6 +111,7 @@ class CommitThread:
         self._source: WalSource | None = None
         self._attachment: _Attachment | None = None
         self._groups_in_python = 0
+        self._committed_at = -math.inf
         self._applied = UNLIMITED
         self._limit = Lsn(0)
         self._defers_wakeups = False
@@ -173,6 +178,7 @@ class CommitThread:
         """Count a commit group that Python has handled, and after enough start the commit
         thread.
         """
+        self._committed_at = monotonic()
         if self._attachment is None and self._source is not None:
             self._groups_in_python += 1
             if self._groups_in_python >= _ATTACH_AFTER:
@@ -196,6 +202,7 @@ class CommitThread:
             _log.warning("the commit thread cannot start", reason=str(error))
             source.take_back(self._outbox.buffer.end, b"")
             return
+        self._outbox.group_commit.stop()
         for link in streaming:
             link.pause_reading()
 
@@ -275,6 +282,8 @@ class CommitThread:
         if (attachment := self._attachment) is None:
             return
         state, outbox = attachment.state, self._outbox
+        if not state.ended and monotonic() < self._committed_at + _IDLE_S:
+            asyncio.get_running_loop().call_soon(self._attach)
         self._library.boreal_commit_stop(ctypes.byref(state))
         self._attachment = None
         attachment.descriptors.close()

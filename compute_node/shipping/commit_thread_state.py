@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import ctypes
+from collections import deque
+from collections.abc import Collection
 from ctypes import c_char_p, c_int64, c_uint8, c_uint32, c_uint64, c_void_p
 from itertools import compress
-from typing import Final
+from typing import Final, NamedTuple
 
 from boreal.rpc.channel import Channel
 from boreal.rpc.frames import MAX_APPEND_BYTES
+from boreal.types import Lsn
 from compute_node.shipping.latency import BUCKETS, upper_bound
 
 MAX_LINKS: Final = 6
@@ -16,13 +19,45 @@ RECEIVED_BYTES: Final = 256 * 1024
 FRAME_BYTES: Final = MAX_APPEND_BYTES + 4096
 """The size of a link's frame buffer: the largest append plus its request's other fields."""
 NANOSECONDS: Final = 1_000_000_000
-_RESPONSE_BYTES: Final = 32
-_MAX_ARRIVALS: Final = 64
+MAX_IN_FLIGHT: Final = 64
+"""The most groups, and the most appends to one storage node, that await an answer."""
+MAX_UNACKNOWLEDGED_BYTES: Final = 4 * MAX_APPEND_BYTES
+"""The WAL on its way to a storage node from which no further append is sent to it."""
+_RESPONSE_BYTES: Final = 16 * MAX_IN_FLIGHT
 _BIT_LENGTHS: Final = 65
 
 
 def _words(*names: str) -> list[tuple[str, type[c_uint64]]]:
     return [(name, c_uint64) for name in names]
+
+
+class Span(NamedTuple):
+    """A range of the WAL, and the monotonic time at which it was sent or has arrived."""
+
+    start: Lsn
+    end: Lsn
+    at: float
+
+
+class NativeSpan(ctypes.Structure):
+    """`struct span`, the commit thread's form of `Span`."""
+
+    _fields_ = _words("start", "end", "at_ns")
+
+
+class Queue(ctypes.Structure):
+    """`struct queue`: the spans that await an answer, oldest first."""
+
+    _fields_ = (("count", c_uint64), ("spans", NativeSpan * MAX_IN_FLIGHT))
+
+    def load(self) -> deque[Span]:
+        """Return a copy of the spans."""
+        return deque(Span(x.start, x.end, x.at_ns / NANOSECONDS) for x in self.spans[: self.count])
+
+    def store(self, spans: Collection[Span]) -> None:
+        """Replace the spans."""
+        self.count = len(spans)
+        self.spans[: self.count] = [(x.start, x.end, int(x.at * NANOSECONDS)) for x in spans]
 
 
 class Histogram(ctypes.Structure):
@@ -48,7 +83,9 @@ class Link(ctypes.Structure):
 
     _fields_ = (
         ("channel", Channel),
-        *_words("scl", "contact_ns", "heard_ns", "in_flight", "sent_end", "sent_vdl", "sent_ns"),
+        *_words("scl", "contact_ns", "heard_ns", "round_trip_ns"),
+        *_words("may_overlap", "wants_probe", "sent_vdl"),
+        ("in_flight", Queue),
         *_words("frame", "unsent_at", "frame_bytes"),
         ("response", c_uint8 * _RESPONSE_BYTES),
         *_words("response_bytes", "batches", "shipped_bytes"),
@@ -92,13 +129,11 @@ class Wal(ctypes.Structure):
 class Groups(ctypes.Structure):
     """`struct groups`: the commit thread's group commit state and counters."""
 
-    _fields_ = _words("end", "began_ns", "write_ios", "sent_bytes", "durable", "took_ns")
-
-
-class Arrival(ctypes.Structure):
-    """`struct arrival`: the end LSN and arrival time of WAL that is not durable yet."""
-
-    _fields_ = _words("end", "at_ns")
+    _fields_ = (
+        *_words("end", "interval_ns"),
+        ("in_flight", Queue),
+        *_words("write_ios", "sent_bytes", "durable", "took_ns"),
+    )
 
 
 class ThreadState(ctypes.Structure):
@@ -114,8 +149,7 @@ class ThreadState(ctypes.Structure):
         ("wal", Wal),
         ("groups", Groups),
         ("links", Link * MAX_LINKS),
-        ("arrivals", Arrival * _MAX_ARRIVALS),
-        ("arrival_count", c_uint64),
+        ("arrivals", Queue),
         ("commits_us", Histogram),
         ("batch_bytes", Histogram),
         ("id", c_uint64),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+from collections import deque
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
@@ -29,12 +30,20 @@ from boreal.rpc import edge, framed_streams
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.types import Lsn, NodeName, format_lsn
 from compute_node.shipping.append_stream import AppendStream, parse_ack
-from compute_node.shipping.commit_thread_state import NANOSECONDS, Link
+from compute_node.shipping.commit_thread_state import (
+    MAX_IN_FLIGHT,
+    MAX_UNACKNOWLEDGED_BYTES,
+    NANOSECONDS,
+    Link,
+    Span,
+)
 from compute_node.shipping.disk_fault import InjectedDiskFault
 from compute_node.shipping.latency import Latencies
 from compute_node.shipping.outbox import Batch, Outbox
 
 _LATENCY_SMOOTHING = 1 / 8
+_ROUND_TRIPS = 6
+"""The number of empty appends whose shortest latency is taken for the network's round trip."""
 
 _log = logs.Log()
 
@@ -120,8 +129,9 @@ class LinkReport:
 class StorageLink:
     """Ships the WAL to one storage node.
 
-    Invariants: at most one batch is in flight; batches are sent only while STREAMING, and each
-    begins at the node's SCL. A slow or failed node does not delay the other links.
+    Invariants: batches are sent only while STREAMING, and each begins where the last one ended, or
+    at the node's SCL if that is higher. The node answers them in order. A slow or failed node does
+    not delay the other links.
     """
 
     def __init__(self, address: StorageAddress, outbox: Outbox, timing: LinkTiming) -> None:
@@ -134,8 +144,16 @@ class StorageLink:
         self._timing = timing
         self._scl = Lsn(0)
         self._stream: AppendStream | None = None
-        self._in_flight: Lsn | None = None
-        """The end of the unacknowledged batch, which begins at `_scl`; None if there is none."""
+        self._in_flight: deque[Span] = deque()
+        self._may_overlap = False
+        """Whether the node has stored WAL without trouble, and may be sent a batch before it has
+        answered the last. A refusal would fail all those that follow.
+        """
+        self._wants_probe = False
+        """Whether the next batch is to follow an empty append, which measures the round trip. One
+        that a timer sends would also measure the periodic work of the writer and the node.
+        """
+        self._round_trips_s: deque[float] = deque(maxlen=_ROUND_TRIPS)
         self._sent_at = 0.0
         self._sent_vdl = Lsn(0)
         self._fell_behind = asyncio.Event()
@@ -172,7 +190,13 @@ class StorageLink:
     @property
     def appends_in_flight(self) -> int:
         """The number of appends that the node has not answered yet."""
-        return int(self._in_flight is not None)
+        return len(self._in_flight)
+
+    @property
+    def round_trip_s(self) -> float:
+        """How long the node takes to answer an append that needs no sync; infinite if unknown."""
+        is_known = self._round_trips_s and self.state is LinkState.STREAMING
+        return min(self._round_trips_s) if is_known else math.inf
 
     def report(self, *, evicted: bool) -> LinkReport:
         """Return the link's current state and statistics, for status and metrics."""
@@ -194,87 +218,122 @@ class StorageLink:
     # --- the commit path -----------------------------------------------------------------------
 
     def kick(self) -> None:
-        """Send the node the next batch, if there is one and no batch is in flight.
+        """Send the node the WAL that it lacks, as far as the batches in flight allow.
 
-        Otherwise the acknowledgement of the batch in flight sends it.
+        Their acknowledgements send the rest.
         """
-        if self._in_flight is None and self.state is LinkState.STREAMING:
-            if self._scl < self._buffer.start:
-                self._fell_behind.set()
-            elif self._scl < self._outbox.group_commit.end and not self._refused:
-                self._send(self._outbox.batch(self._scl))
+        while self.state is LinkState.STREAMING and self._has_room():
+            if (start := self._sent_end) < self._buffer.start:
+                self._may_overlap = False
+                if not self._in_flight:
+                    self._fell_behind.set()
+                return
+            if start >= self._outbox.group_commit.end or self._refused:
+                return
+            if self._wants_probe and self._may_overlap and len(self._in_flight) + 1 < MAX_IN_FLIGHT:
+                self._wants_probe = False
+                self._send(self._outbox.empty_batch(start))
+            else:
+                self._send(self._outbox.batch(start))
+
+    @property
+    def _sent_end(self) -> Lsn:
+        return max(self._scl, self._in_flight[-1].end) if self._in_flight else self._scl
+
+    def _has_room(self) -> bool:
+        """Whether another batch may be sent.
+
+        Unless groups overlap, a node has one batch of WAL in flight. A slow one then gets fewer and
+        larger batches.
+        """
+        if self._stream is None or self._outbox.fenced is not None:
+            return False
+        if not self._may_overlap:
+            return not self._in_flight
+        limit_bytes = MAX_UNACKNOWLEDGED_BYTES if self._outbox.group_commit.interval_s else 1
+        return len(self._in_flight) < MAX_IN_FLIGHT and self._sent_end - self._scl < limit_bytes
 
     def send_vdl(self) -> bool:
         """Send the VDL in an empty append, if needed. False means that the caller must retry."""
         if self.state is not LinkState.STREAMING or self._sent_vdl >= self._outbox.vdl:
             return True
-        if self._in_flight is None and self._scl >= self._buffer.end:
+        if not self._in_flight and self._scl >= self._buffer.end:
             self._send(self._outbox.batch(self._scl))
         return self._sent_vdl >= self._outbox.vdl
 
     def _keep_contact(self) -> None:
-        """Send an empty append if the link has been idle."""
-        idle = self._in_flight is None and self._buffer.start <= self._scl
-        if idle and monotonic() - self._sent_at >= self._timing.contact_interval_s / 2:
+        """If the link has been idle, send an empty append, or the WAL that the node has refused."""
+        is_idle = not self._in_flight and self._buffer.start <= self._scl
+        self._wants_probe = True
+        if is_idle and monotonic() - self._sent_at >= self._timing.contact_interval_s / 2:
             self._refused = False
             self._send(self._outbox.batch(self._scl))
 
     def _send(self, batch: Batch) -> None:
         if self._stream is None or self._outbox.fenced is not None:
             return
+        self._sent_at, self._sent_vdl = monotonic(), batch.vdl
+        self._in_flight.append(Span(batch.start, batch.end, self._sent_at))
+        if size_bytes := batch.end - batch.start:
+            self.shipped_bytes += size_bytes
+            self.batches += 1
+            self._outbox.batch_bytes.observe(size_bytes)
         delay_s = self.injected_fault.delay_s() if self.injected_fault else 0.0
         if delay_s is None:
             self._stream.end(
                 Unreachable(f"the disk of {self.address.name} fails, as a client asked")
             )
         elif delay_s:
+            self._may_overlap = False  # or the next batch would overtake this one
             asyncio.get_running_loop().call_later(delay_s, self._stream.write, batch.frame)
         else:
             self._stream.write(batch.frame)
-        self._in_flight = batch.end
-        self._sent_vdl = batch.vdl
-        self._sent_at = monotonic()
-        if size_bytes := batch.end - batch.start:
-            self.shipped_bytes += size_bytes
-            self.batches += 1
-            self._outbox.batch_bytes.observe(size_bytes)
 
     def _on_response(self, body: bytes) -> None:
         outbox = self._outbox
         try:
             acknowledged, disk_full = parse_ack(body)
         except DiskFull:
-            if self._refused:
+            if self._refused or len(self._in_flight) != 1:
                 raise
             # An empty append needs no space and renews the lease, so reads go on.
-            self._refused = True
+            self._refused, self._may_overlap = True, False
+            self._in_flight.clear()
             self._send(outbox.empty_batch(self._scl))
             return
         if (disk_full or self._refused) != self.disk_full:
             self.disk_full = not self.disk_full
             outbox.on_disks()
-        scl, sent_end = outbox.counted(acknowledged), self._in_flight
-        if sent_end is None:
+        if not self._in_flight:
             raise Internal(f"{self.address.name} sent an unexpected acknowledgement")
-        if not sent_end <= scl <= self._buffer.end:
+        scl, sent = outbox.counted(acknowledged), self._in_flight.popleft()
+        if not max(sent.end, self._scl) <= scl <= self._buffer.end:
             raise Internal(
                 f"{self.address.name} acknowledged {format_lsn(scl)}; it was sent the WAL up to "
-                f"{format_lsn(sent_end)} of {format_lsn(self._buffer.end)}"
+                f"{format_lsn(sent.end)} of {format_lsn(self._buffer.end)}"
             )
         now = self.heard_at = monotonic()
-        self.contact_at = self._sent_at
-        latency_s = now - self._sent_at
-        self._ack_latency_s += (latency_s - self._ack_latency_s) * _LATENCY_SMOOTHING
-        if sent_end > self._scl:
-            self._latencies.add(latency_s, now)
-            self._acks.observe(latency_s)
-        self._in_flight = None
+        self.contact_at = sent.at
+        self._observe(sent, now)
+        if self.disk_full:
+            self._may_overlap = False
+        elif sent.start < sent.end and not self._in_flight:
+            self._may_overlap = True
         self._scl = scl
         self._backoff.reset()
         # The VDL first: commits wait for it, and the next batch carries it.
         outbox.acked(self.address.name, scl)
-        if scl < outbox.group_commit.end:
+        if self._sent_end < outbox.group_commit.end:
             self.kick()
+
+    def _observe(self, sent: Span, now: float) -> None:
+        latency_s = now - sent.at
+        self._ack_latency_s += (latency_s - self._ack_latency_s) * _LATENCY_SMOOTHING
+        if sent.start < sent.end:
+            self._latencies.add(latency_s, now)
+            self._acks.observe(latency_s)
+        else:
+            self._round_trips_s.append(latency_s)
 
     # --- the commit thread ---------------------------------------------------------------------
 
@@ -290,11 +349,12 @@ class StorageLink:
         )
 
     def copy_to(self, link: Link) -> None:
-        """Copy the connection and the batch in flight to the commit thread. Needs `is_steady`."""
+        """Copy the connection and the batches in flight to the commit thread. Needs `is_steady`."""
         if self._stream is not None:
             link.channel = self._stream.channel
-        link.in_flight, link.sent_end = self._in_flight is not None, self._in_flight or 0
-        link.sent_vdl, link.sent_ns = self._sent_vdl, int(self._sent_at * NANOSECONDS)
+        link.in_flight.store(self._in_flight)
+        link.may_overlap, link.wants_probe = self._may_overlap, self._wants_probe
+        link.sent_vdl = self._sent_vdl
 
     def pause_reading(self) -> None:
         """Stop reading the node's responses, so that the commit thread can read them."""
@@ -303,8 +363,12 @@ class StorageLink:
 
     def copy_from(self, link: Link) -> None:
         """Take over the stopped commit thread's state and counters, and send its unsent bytes."""
-        self._scl, self._in_flight = Lsn(link.scl), Lsn(link.sent_end) if link.in_flight else None
-        self._sent_vdl, self._sent_at = Lsn(link.sent_vdl), link.sent_ns / NANOSECONDS
+        self._scl, self._in_flight = Lsn(link.scl), link.in_flight.load()
+        self._may_overlap, self._wants_probe = bool(link.may_overlap), bool(link.wants_probe)
+        self._sent_vdl = Lsn(link.sent_vdl)
+        self._sent_at = max(self._sent_at, link.contact_ns / NANOSECONDS)
+        if link.round_trip_ns:
+            self._round_trips_s.append(link.round_trip_ns / NANOSECONDS)
         self.batches += link.batches
         self.shipped_bytes += link.shipped_bytes
         if link.heard_ns:
@@ -405,8 +469,8 @@ class StorageLink:
                 await framed_streams.connect(lambda: stream, host, int(port), native_tls=True)
         except (OSError, TimeoutError) as error:
             raise Unreachable(f"{name} cannot be reached at {host}:{port}: {error!r}") from error
-        self._stream, self._in_flight, self._sent_vdl = stream, None, Lsn(0)
-        self._sent_at, self._refused = 0.0, False
+        self._stream, self._in_flight, self._sent_vdl = stream, deque(), Lsn(0)
+        self._sent_at, self._may_overlap, self._refused = 0.0, False, False
         try:
             yield stream
         finally:
@@ -471,8 +535,8 @@ class StorageLink:
             timer = loop.call_later(until_beat_s(interval_s), tick)
             self._outbox.detach_thread()
             self._keep_contact()
-            silent_s = monotonic() - self._sent_at
-            if self._in_flight is not None and silent_s > self._timing.ack_timeout_s:
+            silent_s = monotonic() - self._in_flight[0].at if self._in_flight else 0.0
+            if silent_s > self._timing.ack_timeout_s:
                 stream.end(UnknownOutcome(f"{self.address.name} was silent for {silent_s:.1f} s"))
 
         timer = loop.call_later(until_beat_s(interval_s), tick)

@@ -17,7 +17,7 @@ from boreal.rpc.frames import MAX_APPEND_BYTES, frame
 from boreal.rpc.generated import common_pb2, storage_pb2
 from boreal.types import Lsn, NodeName, VolumeId
 from compute_node.shipping.commit_latency import CommitLatency
-from compute_node.shipping.commit_thread_state import NANOSECONDS, ThreadState
+from compute_node.shipping.commit_thread_state import ThreadState
 from compute_node.shipping.group_commit import GroupCommit
 from compute_node.shipping.wal_buffer import WalBuffer
 
@@ -43,7 +43,7 @@ def _varint(number: int) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Batch:
-    """One framed AppendRequest, shared by all nodes whose SCL is `start`."""
+    """One framed AppendRequest, shared by all nodes that were sent the WAL up to `start`."""
 
     start: Lsn
     end: Lsn
@@ -123,7 +123,7 @@ class Outbox:
         self.commit_latency.arrived(self.buffer.end, monotonic())
 
     def batch(self, at: Lsn) -> Batch:
-        """Return the next batch for a node whose SCL is `at`: WAL that group commit allows to send.
+        """Return the next batch for a node, from `at` on: WAL that group commit allows to send.
 
         It has at most `MAX_APPEND_BYTES`. An empty batch carries only the VDL.
         """
@@ -142,7 +142,7 @@ class Outbox:
         return self._newest
 
     def empty_batch(self, at: Lsn) -> Batch:
-        """A batch without WAL, for a node that has no space for any."""
+        """A batch without WAL, which a node answers without a sync, even on a full disk."""
         header = self._header
         header.start_lsn, header.vdl, header.pgmrpl = at, self.vdl, self.pgmrpl
         return Batch(at, at, self.vdl, frame(header.SerializeToString()))
@@ -237,7 +237,7 @@ class Outbox:
         self.batch_bytes.add(state.batch_bytes.by_bit_length(), state.batch_bytes.sum)
         latency = self.commit_latency
         latency.took.add(state.commits_us.by_bit_length(), state.commits_us.sum)
-        for arrival in state.arrivals[: state.arrival_count]:
-            latency.arrived(arrival.end, arrival.at_ns / NANOSECONDS)
+        for arrival in state.arrivals.load():
+            latency.arrived(arrival.end, arrival.at)
         latency.durable(self.vdl, monotonic())
         self.group_commit.copy_from(state.groups, self.buffer.end, self.vdl)

@@ -2,9 +2,8 @@
 
 The path of a commit is short:
 1. `Shipper.push` adds the server's new WAL to a buffer (`outbox`).
-2. One `StorageLink` for each node sends it on. A link has one batch in flight, and the next batch
-   fills meanwhile. So a fast node gets many small batches, a slow one gets fewer large ones, and
-   neither waits for the other. `group_commit` decides when a new batch may start.
+2. One `StorageLink` for each node sends it on, and none waits for another. `group_commit` decides
+   when the next group of WAL may start: across zones, long before the last one is durable.
 3. Each acknowledgement goes to the `DurabilityTracker`. When the fourth one has raised the VDL
    (volume durable LSN), the shipper calls `on_vdl`, and its owner releases the commits.
 
@@ -21,7 +20,9 @@ which takes the state back. You can ignore both on a first reading.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from time import monotonic
 from typing import NoReturn, Self
 
@@ -38,7 +39,7 @@ from boreal.types import Lsn, NodeName, VolumeId
 from compute_node.shipping.commit_thread import CommitThread
 from compute_node.shipping.disk_fault import DiskFault, InjectedDiskFault
 from compute_node.shipping.eviction_limit import EvictionLimit
-from compute_node.shipping.group_commit import GroupCommit, GroupCounts
+from compute_node.shipping.group_commit import GroupCommit, GroupCounts, group_interval_s
 from compute_node.shipping.link import (
     LinkReport,
     LinkState,
@@ -124,6 +125,8 @@ class Shipper:
         self._room = asyncio.Event()
         self._room.set()
         self._vdl_timer: asyncio.TimerHandle | None = None
+        self.on_group_interval: Callable[[float], None] = lambda _: None
+        """A function that gets each new `GroupCommit.interval_s`, for the engine's own groups."""
         self.set_members(members)
 
     @classmethod
@@ -151,12 +154,13 @@ class Shipper:
                 for link in self._links.values():
                     self._start(link)
                 evicting = group.create_task(self._run_eviction(), name="eviction")
+                pacing = group.create_task(self._run_pacing(), name="pacing")
                 try:
                     await self._fenced.wait()
                 finally:
                     self._group = None  # a group that is ending takes no new member's link
                     self.thread.serve(None)
-                for task in (evicting, *self._tasks.values()):
+                for task in (evicting, pacing, *self._tasks.values()):
                     task.cancel()
         finally:
             self._outbox.group_commit.stop()
@@ -352,6 +356,19 @@ class Shipper:
             await link.run()
         except StaleEpoch as error:
             self._fence(link.address.name, error)
+
+    async def _run_pacing(self) -> None:
+        """Keep the interval between groups in step with their latency."""
+        groups, quorum = self._outbox.group_commit, self._outbox.write_quorum
+        while True:
+            before = replace(self.groups)
+            await asyncio.sleep(until_beat_s(self._timing.contact_interval_s))
+            if count := self.groups.durable - before.durable:
+                round_trips_s = sorted(link.round_trip_s for link in self._links.values())
+                if (round_trip_s := round_trips_s[quorum - 1]) < math.inf:
+                    latency_s = (groups.counts.took_s - before.took_s) / count
+                    groups.interval_s = group_interval_s(latency_s, round_trip_s)
+                    self.on_group_interval(groups.interval_s)
 
     async def _run_eviction(self) -> None:
         if (limit := self._limit) is None:

@@ -54,7 +54,7 @@ class _Connection(FramedConnection[storage_pb2.AppendRequest]):
         self._delayed: list[bytes] = []
         """Responses delayed by backpressure, and those after them, in order. `_release` sends them.
 
-        The list stays short, because a writer has one append in flight.
+        The list stays short, because a writer limits its appends in flight.
         """
         self._segment: Segment | None = None
         """The volume copy that got the last append, and almost always gets the next."""

@@ -106,7 +106,7 @@ answer(struct thread_state *thread, size_t frame_bytes)
 		return false;
 	thread->received_bytes -= frame_bytes;
 	memmove(thread->received, thread->received + frame_bytes, thread->received_bytes);
-	/* The writer has one append in flight and has read all responses, so this cannot block. */
+	/* A writer has few appends in flight, so their responses fit into the socket. */
 	if (boreal_channel_write(&thread->connection, thread->append.answer, length) != length)
 		shutdown(thread->connection.socket, SHUT_RDWR);
 	return true;

@@ -31,7 +31,7 @@ from tests.support.seed_lists import seeds_of
 
 _LAST_LINES = 30
 _LISTED_SEEDS = 20
-_SEARCHED_SEEDS = 40
+_SEARCHED_SEEDS = 20
 _ROUTINE = ("storage link", "page process started", "bundle stored", "instance changed")
 
 
@@ -160,7 +160,7 @@ def mutations(names):
 
 def _is_caught(name):
     mutation = MUTATIONS[name]
-    for seed in range(mutation.seed, mutation.seed + _SEARCHED_SEEDS):
+    for seed in range(_SEARCHED_SEEDS):
         scenario = _scenario(seed, mutation.script, name)
         (outcome,) = play_all([scenario])
         if outcome.failure and outcome.invariant == mutation.invariant:

@@ -150,6 +150,7 @@ class Invariants:
         self._check_quorum(writer.volume, with_recoveries=under not in known.acknowledged_under)
         known.acknowledged_under[under] = promised
         self._check_counted(writer, promised)
+        self._check_silence(writer.volume, self._counting(writer.volume, writer.storage.members))
         self.check_leases(writer.volume)
 
     def _check_counted(self, writer, promised):

@@ -10,11 +10,11 @@ class Mutation:
 
     Each edit names a function as MODULE:NAME, a piece of its text, and the replacement. The bug
     breaks `invariant`, or with None it stops progress. The search plays the scripted scenario
-    `script`, or else random ones, and begins at `seed` only to save time.
+    `script` with different seeds, or else random ones.
     """
 
-    def __init__(self, *edits, invariant, script=None, seed=0):
-        self._edits, self.invariant, self.script, self.seed = edits, invariant, script, seed
+    def __init__(self, *edits, invariant, script=None):
+        self._edits, self.invariant, self.script = edits, invariant, script
 
     def apply(self):
         """Give this process the bug."""

@@ -36,20 +36,20 @@ def _fence_only(nodes):
 MUTATIONS = {
     "acknowledge-without-sync": Mutation(
         ("storage_node.log.segment_file:SegmentFile.sync", "os.fdatasync(self.descriptor)", ""),
-        invariant=3,
-        seed=1,
+        invariant=1,
+        script="power-cut-of-all",
     ),
     "retry-a-failed-sync": Mutation(
         (f"{_SEGMENT}.flush", "self._staged = self.state\n", "pass\n"),
         (f"{_LOG}.sync", "file.withdraw(tail)", "pass"),
         (f"{_LOG}.sync", "self.written = self.end\n", "pass\n"),
         invariant=3,
-        seed=2,
+        script="power-cut-after-failed-syncs",
     ),
     "promise-in-memory": Mutation(
         (f"{_SEGMENT}.fence", "self._make_durable(fenced)", "self._state = self._staged = fenced"),
         invariant=3,
-        seed=29,
+        script="append-between-fence-and-adopt",
     ),
     "adopt-without-truncating": Mutation(
         (f"{_SEGMENT}.adopt", "self._log.truncate(adopted.scl)", "pass"),
@@ -82,15 +82,19 @@ MUTATIONS = {
         script="three-page-copies",
     ),
     "lease-from-the-answer": Mutation(
-        (f"{_LINK}._on_response", "self.contact_at = self._sent_at", "self.contact_at = now"),
+        (f"{_LINK}._on_response", "self.contact_at = sent.at", "self.contact_at = now"),
         invariant=11,
-        seed=20,
+        script="writer-is-muted-with-groups-in-flight",
+    ),
+    "lease-from-the-newest-append": Mutation(
+        (f"{_LINK}._on_response", "self.contact_at = sent.at", "self.contact_at = self._sent_at"),
+        invariant=11,
+        script="writer-is-muted-with-groups-in-flight",
     ),
     "count-a-lost-copy": Mutation(
         (f"{_LINK}._lost", "self._outbox.lost(self.address.name)", "pass"),
         invariant=1,
         script="lost-copy-of-a-waiting-commit",
-        seed=1,
     ),
     "stop-after-a-full-disk": Mutation(
         (f"{_LINK}._keep_contact", "self._refused = False", "pass"),

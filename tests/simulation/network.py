@@ -54,6 +54,10 @@ class End:
         if len(self._unacknowledged) == 1:
             self._network.later(self.process.machine, self._machine, self._transmit)
 
+    @property
+    def _delay_s(self):
+        return self._network.delay_s if self.process.machine != self._machine else 0
+
     def _transmit(self):
         network, queue = self._network, self._unacknowledged
         if not queue:
@@ -70,6 +74,9 @@ class End:
                 self.peer.fail()
             return
         while queue:
+            if (due_at := queue[0][0] + self._delay_s) > network.loop.now:
+                network.loop.call_in(network.process, due_at, self._transmit)
+                return
             self._arrive(queue.popleft()[1])
             if queue and network.is_slow(self.process.machine, self._machine):
                 network.later(self.process.machine, self._machine, self._transmit)
@@ -94,8 +101,8 @@ class End:
 class Network:
     """The machines' links and listeners. Faults change `blocked`, `unpowered` and `slow`."""
 
-    def __init__(self, loop):
-        self.loop, self.process = loop, loop.process
+    def __init__(self, loop, delay_s):
+        self.loop, self.process, self.delay_s = loop, loop.process, delay_s
         self.blocked = []
         """The pairs of sets of machines such that nothing passes from the first to the second."""
         self.unpowered = set()

@@ -60,7 +60,7 @@ class _Run:
     def __init__(self, scenario, directory):
         self._scenario = scenario
         self.loop = Loop(random.Random(scenario.seed))
-        self.loop.network = Network(self.loop)
+        self.loop.network = Network(self.loop, scenario.delay_s)
         self.violation = None
         self.fleet = Fleet(
             self.loop,

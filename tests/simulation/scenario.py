@@ -67,6 +67,8 @@ class Scenario:
     page_copies: int = 6
     history_bytes: int = 0
     commits_per_s: float = 4.0
+    delay_s: float = 0.0
+    """The least time that a packet takes. With some, the writer has several groups in flight."""
     mutation: str | None = None
     """The name of a bug that the code is given (`mutations`)."""
 
@@ -124,4 +126,5 @@ def of_seed(seed):
         faults=tuple(sorted(faults, key=lambda each: each.at_s)),
         page_copies=random.choice((3, 6)),
         history_bytes=random.choice((0, 0, 512 << 10)),
+        delay_s=random.choice((0, 0.005, 0.03)),
     )

@@ -36,15 +36,31 @@ _RECOVERIES = {
         (0.5, Kind.KILL, (WRITER, "sn-6"), 3.0), (0.5, Kind.CUT, ("sn-6",), 6.0, NODES)
     ),
     "append-between-fence-and-adopt": script(
-        (0.5, Kind.FREEZE, (WRITER,), 5.0), (0.5, Kind.CUT, ("db-2",), 4.5, NODES, _FENCED)
+        (0.5, Kind.FREEZE, (WRITER,), 5.0),
+        (0.5, Kind.CUT, ("db-2",), 4.5, NODES, _FENCED),
+        (0.5, Kind.KILL, NODES[4:], 0.5, (), _FENCED),
     ),
     "peer-adopts-before-a-catch-up-reads": script(
-        (0.5, Kind.CUT, (WRITER,), 4.0, ("control", *NODES[:4], "sn-6")),
-        (0.5, Kind.CUT, ("sn-5",), 4.5, ("db-2", *NODES)),
-        (0.5, Kind.CUT, ("sn-6",), 12.0, ("db-2", *NODES[:4])),
-        (0.5, Kind.CUT, ("sn-5",), 7.0, ("db-2", *NODES[:4])),
+        (0.5, Kind.KILL, ("sn-6",), 3.5),
+        (1.0, Kind.CUT, (WRITER,), 1.0, NODES[:4]),
+        (2.0, Kind.KILL, (WRITER,), 6.0),
+        (1.0, Kind.CUT, ("sn-5",), 3.5, ("db-2", *NODES[:4])),
+        (0.5, Kind.CUT, ("sn-6",), 8.0, ("db-2", *NODES[:4])),
         (4.0, Kind.CUT, ("sn-6",), 3.0, ("sn-5",), "sn-6 calls GetLog"),
-        (5.0, Kind.BULK_LOAD, (WRITER,)),
+    ),
+}
+_POWER_CUTS = {
+    "power-cut-of-all": script((2.0, Kind.POWER_CUT, NODES, 0.5)),
+    "power-cut-after-failed-syncs": script(
+        (0.5, Kind.FAIL_SYNCS, NODES, 1.0), (3.0, Kind.POWER_CUT, NODES, 0.5)
+    ),
+}
+_OVERLAPS = {
+    "writer-is-muted-with-groups-in-flight": script(
+        (2.0, Kind.MUTE, (WRITER,), 4.0), commits_per_s=20, delay_s=0.1
+    ),
+    "disks-fill-with-groups-in-flight": script(
+        (1.5, Kind.FILL_DISK, NODES[:3], 2.0), commits_per_s=20, delay_s=0.03
     ),
 }
 _REBUILDS = {
@@ -123,5 +139,5 @@ _REPLACEMENTS = {
     ),
 }
 
-RARE = _RECOVERIES | _REBUILDS | _DELETIONS | _REPLACEMENTS
+RARE = _RECOVERIES | _POWER_CUTS | _OVERLAPS | _REBUILDS | _DELETIONS | _REPLACEMENTS
 SCRIPTS = {name: story.scenario for name, story in STORIES.items()} | RARE

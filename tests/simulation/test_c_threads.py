@@ -19,7 +19,7 @@ from tests.integration.storage_node.test_append_fast_path import VOLUME, Copy
 from tests.simulation.test_simulation import run
 from tests.support.compute_node.shipping import START
 from tests.support.waiting import TIMEOUT_S
-from tests.unit.compute_node.test_commit_thread import ENGINES, committing
+from tests.unit.compute_node.test_commit_thread import committing
 from tests.unit.storage_node.test_append_thread import writer_of
 
 _NO_TIMERS = dict.fromkeys(("ack_timeout_s", "contact_interval_s", "vdl_delay_s"), 10**6)
@@ -69,14 +69,17 @@ async def test_the_append_thread_answers_and_stores_the_same(tmp_path, script, n
     assert threaded.segment.thread_appends > python.segment.thread_appends == 0
 
 
-async def replay_writer(engine, calls, expected=None):
+async def replay_writer(engine, interval_s, calls, expected=None):
     """Return what the nodes were sent, and the VDL that the server was told, after each call.
 
     A node holds back each answer until the recording has one of its. With the `expected` result of
     Python, the thread runs.
     """
     seen = []
-    async with committing(engine, attached=False, **_NO_TIMERS) as (f, server):
+    async with committing(engine, attached=False, interval_s=interval_s, **_NO_TIMERS) as (
+        f,
+        server,
+    ):
         shipper, held = f.shipper, {node.name: deque() for node in f.nodes}
         await f.idle()
         for node in f.nodes:
@@ -115,9 +118,9 @@ async def spin_until(condition):
             await asyncio.sleep(0)
 
 
-@pytest.mark.parametrize("engine", ENGINES)
-async def test_the_commit_thread_sends_and_releases_the_same(engine):
-    replay = partial(replay_writer, engine, calls_of("slow-node-in-a-load", "db-1"))
+@pytest.mark.parametrize(("engine", "interval_s"), [("postgres", 0), ("mysql", 1e-9)])
+async def test_the_commit_thread_sends_and_releases_the_same(engine, interval_s):
+    replay = partial(replay_writer, engine, interval_s, calls_of("slow-node-in-a-load", "db-1"))
     expected = await replay()
     assert await replay(expected) == expected
     assert len({vdl for _, vdl, *_ in expected}) > 50

@@ -32,6 +32,8 @@ def accepts_members(volumes, volume, membership_epoch):
 
     The caller's epoch is the volume's first, for which the node refuses it in any case.
     """
+    if volumes.get(volume) is None:  # it does not open at the moment
+        return False
     ref = common_pb2.VolumeRef(volume_id=volume, epoch=1, membership_epoch=membership_epoch)
     appends = AppendHandler(volumes, None, Backpressure())
     (response,) = appends.handle([storage_pb2.AppendRequest(volume=ref)]).responses

@@ -182,6 +182,7 @@ class Writer:
         """Admit clients under a new lease, and run until cancelled. The former lease must have
         ended.
         """
+        self.shipper.on_group_interval = server.lease.set_group_interval
         purger = BinlogPurger(self._context, self.durable_state, self.publisher)
         steps = MysqlSteps(server.mysqld, self.durable_state)
         disk_full = self.disk_full = DiskFullHandler(

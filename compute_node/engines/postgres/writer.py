@@ -104,6 +104,7 @@ class Writer:
         self._stream = stream
         self._serving = asyncio.Event()
         self.shipper = Shipper.of_writer(context.storage, plan, self._on_vdl)
+        self.shipper.on_group_interval = context.lease.set_group_interval
         self.publisher = Publisher(
             context.storage.volume,
             plan.lineage.last.epoch,

@@ -17,6 +17,7 @@ struct lease_file
 	uint64_t commits_until_ns;	   /* rds.global_db_rpo; 0: no limit */
 	uint64_t remote_apply_commits; /* in progress; the server writes it */
 	uint64_t disk_full;			   /* not 0: clients' writes are refused */
+	uint64_t group_interval_us;	   /* 0: a group of commits waits until the last is durable */
 	char disk_full_remedy[400];	   /* for their error; the last byte is always 0 */
 };
 
@@ -54,6 +55,12 @@ static inline bool
 lease_disk_full(const struct lease_file *lease)
 {
 	return __atomic_load_n(&lease->disk_full, __ATOMIC_ACQUIRE) != 0;
+}
+
+static inline int64_t
+lease_group_interval_us(const struct lease_file *lease)
+{
+	return (int64_t) __atomic_load_n(&lease->group_interval_us, __ATOMIC_RELAXED);
 }
 
 /* Clients connect by TCP. The agent's own sessions do not, and are never held. */

@@ -53,9 +53,17 @@ class Shipping:
 
 @asynccontextmanager
 async def shipping_to_six(
-    *, buffer_bytes: int = 64 * MIB, down: int = 0, tls: bool = False, **timing: float
+    *,
+    buffer_bytes: int = 64 * MIB,
+    down: int = 0,
+    tls: bool = False,
+    interval_s: float | None = 0,
+    **timing: float,
 ) -> AsyncIterator[Shipping]:
-    """A shipper and six nodes; the last `down` of them are not started."""
+    """A shipper and six nodes; the last `down` of them are not started.
+
+    Groups have a fixed `interval_s`. With None the shipper chooses it, by the machine's load too.
+    """
     nodes = [FakeStorageNode(f"sn-{n}", free_ports(2)) for n in range(1, 7)]
     vdls: list[Lsn] = []
     shipper = Shipper(
@@ -68,6 +76,9 @@ async def shipping_to_six(
         buffer_bytes=buffer_bytes,
         timing=LinkTiming(**timing),
     )
+    if interval_s is not None:
+        shipper._outbox.group_commit.interval_s = interval_s
+        shipper._run_pacing = asyncio.Event().wait
     task = asyncio.create_task(shipper.run())
     made = Shipping(shipper, nodes, vdls, task, bytearray())
     try:

@@ -191,9 +191,11 @@ async def random_step(f, server, chance):
         await until_async(lambda: all(node.state.scl == server.end for node in f.nodes))
 
 
-async def random_history(engine, *, tls, seed):
+async def random_history(engine, *, tls, seed, interval_s):
     chance, attached = random.Random(seed), []
-    rig = committing(engine, tls=tls, buffer_bytes=2 * MIB, ack_timeout_s=TIMEOUT_S)
+    rig = committing(
+        engine, tls=tls, interval_s=interval_s, buffer_bytes=2 * MIB, ack_timeout_s=TIMEOUT_S
+    )
     async with rig as (f, server):
         while len(f.sent) < f.shipper.buffer.capacity_bytes + MIB:
             await random_step(f, server, chance)
@@ -216,15 +218,16 @@ async def random_history(engine, *, tls, seed):
 
 @pytest.mark.parametrize("tls", [False, True])
 @pytest.mark.parametrize("engine", ENGINES)
-async def test_every_node_gets_every_byte_once(engine, tls):
-    await random_history(engine, tls=tls, seed=f"{engine}{tls}")
+@pytest.mark.parametrize("interval_s", [0, 0.0002])
+async def test_every_node_gets_every_byte_once(engine, tls, interval_s):
+    await random_history(engine, tls=tls, seed=f"{engine}{tls}", interval_s=interval_s)
 
 
 def random_histories_with(library):
     load = libraries.load
     libraries.load = lambda name: library if name == "boreal_commit" else load(name)
     for engine, tls in zip(ENGINES, (True, False), strict=True):
-        uvloop.run(random_history(engine, tls=tls, seed=1))
+        uvloop.run(random_history(engine, tls=tls, seed=1, interval_s=0.0002 * tls))
 
 
 @pytest.mark.parametrize("sanitizers", ["address,undefined", "thread"])

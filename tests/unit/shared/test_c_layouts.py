@@ -62,7 +62,8 @@ STRUCTURES = {
         DIRECT_READ, "struct direct_counters", {"took": "latency_buckets"}
     ),
     "compute_node.engines.postgres.pages.direct:_Layout": InC(DIRECT_READ, "__typeof__(*shared)"),
-    "compute_node.shipping.commit_thread_state:Arrival": of_commit_thread("arrival"),
+    "compute_node.shipping.commit_thread_state:NativeSpan": of_commit_thread("span"),
+    "compute_node.shipping.commit_thread_state:Queue": of_commit_thread("queue"),
     "compute_node.shipping.commit_thread_state:Groups": of_commit_thread("groups"),
     "compute_node.shipping.commit_thread_state:Histogram": of_commit_thread("histogram"),
     "compute_node.shipping.commit_thread_state:Link": of_commit_thread("link"),

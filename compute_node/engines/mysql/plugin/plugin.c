@@ -24,6 +24,7 @@
  *	table_cache.c		caches no table that was opened under a session's own settings
  *	agent.c				asks the agent
  *	faults.c			ALTER SYSTEM CRASH and ALTER SYSTEM SIMULATE
+ *	commit_stage.c		a commit is durable before other sessions see it
  *	disk_full.c			refuses writes while the storage nodes' disks are full
  *	read_only.c			refuses the master user's writes under the setting read_only
  *	purge.c				stops purge during in-place DDL, which could otherwise lose rows
@@ -133,7 +134,6 @@ show_role_as_innodb_read_only(void)
 static int
 init(void *plugin)
 {
-	(void) plugin;
 	if (!check_abi())
 		return 1;
 	if (!options.version || !options.server_id || !options.status_file ||
@@ -160,13 +160,14 @@ init(void *plugin)
 			 init_write_counters() && init_like_aurora() && init_binlog() &&
 			 init_session_binlog_format() && init_hidden_performance_schema() &&
 			 init_shown_grants() && init_cascades() && init_keyless_rows() &&
-			 init_replayed_definitions() && init_hidden_replication() && register_functions());
+			 init_replayed_definitions() && init_hidden_replication() &&
+			 init_commit_stage(plugin) && register_functions());
 }
 
 static int
 deinit(void *plugin)
 {
-	(void) plugin;
+	end_commit_stage(plugin);
 	unregister_functions();
 	return 0;
 }

@@ -158,6 +158,8 @@ bool init_write_counters(void);
 unsigned long long logged_position(Session *);
 void count_refusal(Session *, const CommandEvent *);
 void count_read(Session *, const TableEvent *);
+bool init_commit_stage(void *plugin);
+void end_commit_stage(void *plugin);
 void init_disk_full(void);
 bool refuse_on_full_disk(Session *, const QueryEvent *);
 bool refuse_if_read_only(Session *, const QueryEvent *);

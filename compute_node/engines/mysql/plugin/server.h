@@ -657,6 +657,16 @@ apply_rows_event(void *event,
 				 void *applier) __asm__("_ZN14Rows_log_event14do_apply_eventEPK14Relay_log_info");
 void clear_tables_to_lock(void *applier) __asm__("_ZN14Relay_log_info20clear_tables_to_lockEv");
 
+typedef struct BinlogStorageObserver /* replication.h */
+{
+	uint32_t bytes;
+	int (*after_flush)(void *parameters, const char *file, unsigned long long offset);
+	int (*after_sync)(void *parameters, const char *file, unsigned long long offset);
+} BinlogStorageObserver;
+
+int register_binlog_storage_observer(BinlogStorageObserver *, void *plugin);
+int unregister_binlog_storage_observer(BinlogStorageObserver *, void *plugin);
+
 /* --- what clients see of a reader ------------------------------------------------------------ */
 
 enum { MODE_NO_ENGINE_SUBSTITUTION = 1 << 30 };

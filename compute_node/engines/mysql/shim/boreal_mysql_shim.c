@@ -14,6 +14,7 @@
  *	prefetch		the blocks that a start and a reader's applier need
  *	tablespace		the check of each flushed page
  *	plain_file		the binlog and other files that are logged as bytes
+ *	binlog_sync		when a commit is durable, and who waits for that
  *	group_commit	how long commits wait for each other
  *	redo_capture	redo blocks to whole mini-transactions
  *	page_miss		filling holes; read-ahead

@@ -1,5 +1,7 @@
 #include "group_commit.h"
 
+#include "binlog_sync.h"
+#include "lease.h"
 #include "mysqld_symbols.h"
 #include "wal.h"
 
@@ -50,13 +52,14 @@ is_worth_waiting(void)
 }
 
 void
-group_commit_sync(void)
+group_commit_sync(const struct file *binlog)
 {
 	const int64_t began_ns = clock_ns(CLOCK_MONOTONIC);
+	const int64_t interval_us = wal_attached() ? group_interval_us() : 0;
 	int64_t took_us;
 
-	wal_wait_durable(wal_position());
-	took_us = (clock_ns(CLOCK_MONOTONIC) - began_ns) / 1000;
+	binlog_sync(binlog, interval_us > 0);
+	took_us = interval_us ? interval_us : (clock_ns(CLOCK_MONOTONIC) - began_ns) / 1000;
 	pthread_mutex_lock(&lock);
 	latency_us += (MIN(took_us, MAX_DELAY_US) - latency_us) / SMOOTHING;
 	set_binlog_sync_delay(is_worth_waiting() ? latency_us : 0);

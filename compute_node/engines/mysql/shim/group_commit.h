@@ -3,10 +3,10 @@
  * nodes. The agent cannot do that, because MySQL closes a group before the sync that sends it.
  */
 #pragma once
-#include "common.h"
+#include "file_table.h"
 
 /* Call it for each write to the binlog. */
 void group_commit_arrive(void);
 
-/* Waits until all WAL is durable, and sets the delay of the next group. */
-void group_commit_sync(void);
+/* Syncs a group (binlog_sync.h), and sets the delay of the next. */
+void group_commit_sync(const struct file *binlog);

@@ -6,6 +6,7 @@
 #include <sys/stat.h>
 #include <sys/uio.h>
 
+#include "binlog_sync.h"
 #include "group_commit.h"
 #include "lease.h"
 #include "local_file.h"
@@ -29,6 +30,8 @@ prepare_read(struct file *file, int fd, uint64_t offset, uint64_t length)
 	if (file->kind == FILE_REDO && offset + length > LOG_FILE_HEADER &&
 		__atomic_load_n(&redo_omitted, __ATOMIC_RELAXED))
 		die("InnoDB reads its redo back, which is not kept locally");
+	if (file->kind == FILE_BINLOG)
+		binlog_note_read(file, offset + length);
 	return fill_holes(file, fd, offset, length);
 }
 
@@ -135,7 +138,7 @@ write(int fd, const void *bytes, size_t length)
 	off_t end;
 
 	if (!descriptor.file)
-		wal_wait_before_reply(fd);
+		wal_wait_before_reply(fd, binlog_read_position());
 	if (!descriptor.file || length == 0)
 		return NEXT(write)(fd, bytes, length);
 	if ((end = lseek(fd, length, descriptor.append ? SEEK_END : SEEK_CUR)) < 0)
@@ -158,9 +161,9 @@ fsync(int fd)
 	if (!shim_enabled())
 		return NEXT(fsync)(fd);
 	if (file && file->kind == FILE_BINLOG)
-		group_commit_sync();
+		group_commit_sync(file);
 	else if (file && file->kind != FILE_TABLESPACE)
-		wal_sync_before_reply();
+		wal_sync_before_reply(wal_position());
 	return 0;
 }
 

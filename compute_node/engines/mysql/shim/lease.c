@@ -30,6 +30,12 @@ boreal_disk_full_remedy(void)
 	return lease->disk_full_remedy;
 }
 
+int64_t
+group_interval_us(void)
+{
+	return lease ? lease_group_interval_us(lease) : 0;
+}
+
 static bool
 may_serve(void)
 {

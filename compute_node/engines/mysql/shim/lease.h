@@ -13,3 +13,6 @@ ssize_t hold_for_lease(int fd, ssize_t received);
 
 /* Returns once rds.global_db_rpo lets the server commit (shipping/commit_gate.py). */
 void hold_for_rpo(void);
+
+/* How long after a group of commits the next may be sent; 0: only once that one is durable. */
+int64_t group_interval_us(void);

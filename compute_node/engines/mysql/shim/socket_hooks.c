@@ -4,6 +4,7 @@
  */
 #include "common.h"
 
+#include "binlog_sync.h"
 #include "handover.h"
 #include "lease.h"
 #include "wal.h"
@@ -49,6 +50,6 @@ __recv_chk(int fd, void *buffer, size_t length, size_t capacity, int flags)
 EXPORT ssize_t
 send(int fd, const void *bytes, size_t length, int flags)
 {
-	wal_wait_before_reply(fd);
+	wal_wait_before_reply(fd, binlog_read_position());
 	return NEXT(send)(fd, bytes, length, flags);
 }

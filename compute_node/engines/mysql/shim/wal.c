@@ -167,6 +167,26 @@ wal_position(void)
 	return position;
 }
 
+uint64_t
+wal_send(void)
+{
+	uint64_t position;
+
+	pthread_mutex_lock(&wal_lock);
+	close_record();
+	send_records();
+	position = framer.at;
+	awaited_since_tick = true;
+	pthread_mutex_unlock(&wal_lock);
+	return position;
+}
+
+bool
+wal_is_durable(uint64_t position)
+{
+	return position <= __atomic_load_n(&vdl, __ATOMIC_ACQUIRE);
+}
+
 /* The newest VDL in the socket, or 0. */
 static uint64_t
 receive_vdl(int flags)
@@ -202,7 +222,7 @@ wal_wait_durable(uint64_t position)
 {
 	int64_t began_ns;
 
-	if (position <= __atomic_load_n(&vdl, __ATOMIC_ACQUIRE))
+	if (wal_is_durable(position))
 		return;
 	began_ns = clock_ns(CLOCK_MONOTONIC);
 	pthread_mutex_lock(&wal_lock);
@@ -222,20 +242,20 @@ wal_wait_durable(uint64_t position)
 }
 
 void
-wal_sync_before_reply(void)
+wal_sync_before_reply(uint64_t position)
 {
-	reply_position = wal_position();
+	reply_position = position;
 }
 
 void
-wal_wait_before_reply(int fd)
+wal_wait_before_reply(int fd, uint64_t position)
 {
 	int type;
 	socklen_t length = sizeof type;
 
-	if (reply_position > __atomic_load_n(&vdl, __ATOMIC_ACQUIRE) &&
-		getsockopt(fd, SOL_SOCKET, SO_TYPE, &type, &length) == 0)
-		wal_wait_durable(reply_position);
+	position = MAX(position, reply_position);
+	if (!wal_is_durable(position) && getsockopt(fd, SOL_SOCKET, SO_TYPE, &type, &length) == 0)
+		wal_wait_durable(position);
 }
 
 /* Sends what nobody has waited for. Returns whether another tick must follow. */

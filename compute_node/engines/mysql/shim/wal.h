@@ -32,9 +32,16 @@ void wal_log_time(void);
 /* The LSN that the VDL must reach for all that is logged so far to be durable. */
 uint64_t wal_position(void);
 
+/* Sends all that is logged so far, and returns its `wal_position`. */
+uint64_t wal_send(void);
+
+bool wal_is_durable(uint64_t position);
+
 /* Returns once the VDL has reached `position`. If it never will, mysqld exits. */
 void wal_wait_durable(uint64_t position);
 
-/* Makes what is logged so far durable before this thread next writes to a socket. */
-void wal_sync_before_reply(void);
-void wal_wait_before_reply(int fd);
+/* Makes the WAL up to `position` durable before this thread next writes to a socket. */
+void wal_sync_before_reply(uint64_t position);
+
+/* Call it before a write to `fd`. A socket also waits for the WAL up to `position`. */
+void wal_wait_before_reply(int fd, uint64_t position);

@@ -5,6 +5,9 @@
  * the agent. So no WAL is sent while a group is in flight. The next group then fills until four
  * fifths as many commits wait as did before, or until no other transaction could join it.
  *
+ * Where the storage nodes are far away, the agent names an interval (shipping/group_commit.py).
+ * The next group is then sent that long after the last, although that is still in flight.
+ *
  * PostgreSQL's commit_delay is a fixed time and needs fsync = on. WalSndLoop (walsender.c) has no
  * hook, but it reads no WAL while its connection has output pending, and still handles replies and
  * interrupts. So the connection reports pending output, and its flush waits.
@@ -13,6 +16,7 @@
  */
 #include "extension.h"
 
+#include <dlfcn.h>
 #include <poll.h>
 
 #include "access/xlog.h"
@@ -44,6 +48,8 @@ static int64 since_us, deadline_us; /* of the state */
 static XLogRecPtr group_end;
 static int concurrency;	 /* the most commits that waited while the last group was in flight */
 static int64 latency_us; /* from sending a group until it is durable */
+
+static int64_t (*group_interval_us)(void); /* of the shim */
 
 static ClientAuthentication_hook_type group_commit_prev_auth_hook;
 static const PQcommMethods *group_commit_next_methods;
@@ -117,7 +123,11 @@ holds_wal(void)
 		concurrency = count_waiting_commits();
 		/* Catch-up and shutdown end only while no output is pending. */
 		if (concurrency >= MIN_COMMITS && MyWalSnd->state == WALSNDSTATE_STREAMING)
-			enter(IN_FLIGHT, MAX_IN_FLIGHT_US);
+		{
+			const int64 interval_us = group_interval_us ? group_interval_us() : 0;
+
+			enter(IN_FLIGHT, interval_us ? Min(interval_us, MAX_IN_FLIGHT_US) : MAX_IN_FLIGHT_US);
+		}
 	}
 	if (group_state == IN_FLIGHT && MyWalSnd->flush >= group_end)
 	{
@@ -188,6 +198,7 @@ group_commit_on_authenticated(Port *port, int status)
 void
 init_group_commit(void)
 {
+	group_interval_us = (int64_t (*)(void)) dlsym(RTLD_DEFAULT, "boreal_group_interval_us");
 	group_commit_prev_auth_hook = ClientAuthentication_hook;
 	ClientAuthentication_hook = group_commit_on_authenticated;
 }

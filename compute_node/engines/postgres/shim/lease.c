@@ -31,6 +31,13 @@ boreal_commits_wait(void)
 	return lease && lease_commits_wait(lease);
 }
 
+/* For the extension's group_commit.c. */
+EXPORT int64_t
+boreal_group_interval_us(void)
+{
+	return lease ? lease_group_interval_us(lease) : 0;
+}
+
 /* For the extension's remote_apply.c. */
 EXPORT void
 boreal_count_remote_apply(int change)
