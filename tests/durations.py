@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import heapq
 import re
+import statistics
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import NamedTuple
@@ -26,6 +27,7 @@ _SLOW_S = 2
 _TOLERANCE = 0.1
 """A record stays while the new time differs by less than this share, or by `_TOLERANCE_S`."""
 _TOLERANCE_S = 0.15
+_FEWEST_COMPARED = 3
 
 
 class Duration(NamedTuple):
@@ -93,6 +95,13 @@ def summarize(suite: str, suite_s: float, cases: Iterable[Element]) -> dict[str,
 def _add(records: dict[str, Duration], name: str, more: Duration) -> None:
     seconds, cases = records.get(name, (0, 0))
     records[name] = Duration(seconds + more.seconds, cases + more.cases)
+
+
+def slowdown(measured: Mapping[str, Duration], recorded: Mapping[str, Duration]) -> float:
+    """How many times as long as recorded the median slow test has taken; 1 without such tests."""
+    known = (name for name in measured if "::" in name and name in recorded)
+    ratios = [measured[name].seconds / recorded[name].seconds for name in known]
+    return statistics.median(ratios) if len(ratios) >= _FEWEST_COMPARED else 1.0
 
 
 def without_noise(

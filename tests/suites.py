@@ -237,14 +237,19 @@ def failed_files() -> set[str]:
 
 
 def refreshed(recorded: Mapping[str, Duration], suites: Mapping[str, Suite]) -> dict[str, Duration]:
-    """`recorded`, with the times of the last run for each of these suites that ran whole."""
-    records = dict(recorded)
-    for name, suite in suites.items():
-        if result := suite.last_result():
-            records = {test: each for test, each in records.items() if suite_of(test) != name}
-            measured = durations.summarize(name, result.seconds, suite.cases())
-            records |= durations.without_noise(measured, recorded)
-    return records
+    """`recorded`, with the times of the last run for each of these suites that ran whole.
+
+    They are scaled to the speed of the machine of the records, so that all stay comparable.
+    """
+    ran = {name: result for name, suite in suites.items() if (result := suite.last_result())}
+    measured: dict[str, Duration] = {}
+    for name, result in ran.items():
+        measured |= durations.summarize(name, result.seconds, suites[name].cases())
+    slowdown = durations.slowdown(measured, recorded)
+    print(f"this machine has taken {slowdown:.2f} times as long as the records say")
+    scaled = {name: x._replace(seconds=x.seconds / slowdown) for name, x in measured.items()}
+    kept = {test: each for test, each in recorded.items() if suite_of(test) not in ran}
+    return kept | durations.without_noise(scaled, recorded)
 
 
 def _cases(report):

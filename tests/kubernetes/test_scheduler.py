@@ -42,6 +42,7 @@ def operator(api, tmp_path, monkeypatch):
     return Namespace(NAMESPACE)
 
 
+@pytest.mark.long
 def test_a_tainted_node_is_not_lost_and_a_removed_one_is(api, operator):
     status = {
         "allocatable": {"cpu": "1", "memory": "1Gi", "pods": "10"},

@@ -119,6 +119,7 @@ def test_down_leaves_no_process_and_up_is_no_failover(cluster: LocalCluster) -> 
 
 
 @pytest.mark.expects("restart", "failover")
+@pytest.mark.long
 def test_down_does_not_wait_for_a_write_quorum_that_is_lost(cluster: LocalCluster) -> None:
     waiting = "select count(*) from pg_stat_activity where wait_event = 'SyncRep' and pid = {}"
     cluster.query("create table stopped as select 'acknowledged' as word")

@@ -413,6 +413,7 @@ def cached_bytes(cluster, instance):
     return sum(path.stat().st_blocks * 512 for path in files if path.is_file())
 
 
+@pytest.mark.long
 def test_reads_with_small_caches_across_promotions(cluster):
     """The experiment `cold-readers`, with phases that last until enough has happened."""
     created = "select datname from pg_database where oid >= 16384 and datname <> 'rdsadmin'"

@@ -126,6 +126,7 @@ def test_a_restore_with_a_key_is_encrypted_on_disk(cluster, rds, copy, query):
 
 
 @pytest.mark.expects("restart")
+@pytest.mark.long
 def test_a_cluster_pauses_only_without_a_proxy(account, copy):
     def is_paused():
         return copy.entry().state.phase == ClusterState.PAUSED

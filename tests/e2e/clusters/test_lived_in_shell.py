@@ -98,6 +98,7 @@ def test_a_rehearsal_of_a_client_that_reads_the_users_settings(shell, engine):
     assert outcome["holds"] == "passed", outcome
 
 
+@pytest.mark.long
 def test_the_data_api_of_a_cluster_with_a_long_identifier(shell, engine):
     kind, moment = {
         POSTGRES: ("aurora-postgresql", "timestamptz '2024-03-04 12:00Z'"),

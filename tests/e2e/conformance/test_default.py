@@ -69,6 +69,7 @@ def test_only_a_cluster_of_the_aws_api_must_enable_the_data_api(own_fleet):
 
 
 @pytest.mark.expects("restart", "failover")
+@pytest.mark.long
 def test_a_deployment_gets_its_parameter_and_restarts_only_if_the_user_agrees(own_fleet):
     with own_fleet.connect() as session:
         assert "--yes" in run(own_fleet, "blue-green create", stdin="n\n", exit_code=2).stderr
@@ -80,6 +81,7 @@ def test_a_deployment_gets_its_parameter_and_restarts_only_if_the_user_agrees(ow
 
 
 @pytest.mark.expects("restart")
+@pytest.mark.long
 def test_an_integration_of_mysql_gets_its_parameters(own_fleet):
     shop = created(own_fleet, "shop", "--engine=mysql", kind=MysqlCluster)
     shop.query("create table t (id int primary key) select 7 id")

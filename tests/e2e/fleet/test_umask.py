@@ -5,6 +5,8 @@ Method: a fleet with a cluster of each engine, created by commands that run with
 
 import subprocess
 
+import pytest
+
 from boreal.local.cluster import directory_of
 from tests.e2e.local import LocalCluster, fleet_directory
 from tests.e2e.mysql.cluster import MysqlCluster
@@ -33,6 +35,7 @@ def readable_by_others(directory):
 
 
 @needs_root
+@pytest.mark.long
 def test_both_engines_start_under_a_strict_umask():
     with fleet_directory() as parent:
         fleet = StrictUmaskCluster(parent / "missing" / "fleet")

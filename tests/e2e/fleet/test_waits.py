@@ -32,6 +32,7 @@ def rds(fleet):
     return Account(fleet.boreal("aws-env")).client("rds")
 
 
+@pytest.mark.long
 def test_an_instance_that_cannot_start_ends_every_wait_until_it_is_repaired(fleet, rds):
     def described():
         return rds.describe_db_instances(DBInstanceIdentifier="second")["DBInstances"][0]
@@ -78,6 +79,7 @@ def test_an_agent_that_cannot_run_reports_why(fleet):
     until(lambda: "there is no PostgreSQL in /nowhere" in error(), "the agent's report")
 
 
+@pytest.mark.long
 def test_a_wait_for_a_change_ends_with_the_control_plane(fleet):
     spec = fleet.entry().spec
     fleet.boreal("kill", "control")

@@ -440,6 +440,7 @@ def held_up(fleet, source, name, url):
                 process.kill()
 
 
+@pytest.mark.long
 def test_deleting_the_fleet_cleans_up_the_source(source, name, small):
     with local_cluster("--readers=0", "--postgres=bundled") as doomed:
         doomed.boreal("import", name, "--from", small, "--yes", "--method=logical")

@@ -185,6 +185,7 @@ def repaired(fleet, account):
 
 
 @pytest.mark.expects("restart", "failover")
+@pytest.mark.long
 async def test_killed_and_frozen_nodes_lose_the_write_quorum(page, fleet, repaired):
     await visit(page, "/topology")
     assert await perform(page, "Kill sn-3") == "boreal kill sn-3"

@@ -72,6 +72,7 @@ def test_text_sorts_as_on_aurora(fleet):
     assert "no locale 'xx'" in fleet.boreal("create", "x", "--locale=xx", check=False)
 
 
+@pytest.mark.long
 def test_the_operator_chooses_a_default_build_and_allows_its_extension(fleet):
     home = fleet.directory / "engine" / "own"
     shutil.copytree(of_version(DEFAULT.bundled).home, home, symlinks=True)

@@ -49,7 +49,7 @@ def major_of(cluster):
 
 
 @pytest.mark.expects("restart", "failover")
-@pytest.mark.parametrize("major", [18, 16])
+@pytest.mark.parametrize("major", [18, pytest.param(16, marks=pytest.mark.long)])
 def test_data_survives_cold_reads_a_failover_and_a_clone(fleet, major):
     cluster = fleet
     if major == 16:

@@ -201,6 +201,7 @@ async def test_no_catalog_row_is_older_than_its_tables_frozen_xid(postgres, targ
         postgres.run("vacuum freeze", database=database)
 
 
+@pytest.mark.long
 async def test_json_is_converted_to_a_domain_as_before(postgres, target):
     """The parser chooses the conversion by whether the domain has a check. 17 has JSON_VALUE."""
     await upgrade(postgres, laid_out(MAJORS[17].bundled))

@@ -4,6 +4,8 @@ own `--setting`, while a value that a user chose for the cluster does.
 Method: a real compute node under a scripted control plane (`agent_kit`).
 """
 
+import pytest
+
 from boreal.engines import POSTGRES, former_defaults
 from tests.support.compute_node.agent_kit import cluster
 from tests.support.waiting import until_async
@@ -11,6 +13,7 @@ from tests.support.waiting import until_async
 _OWN = {"track_functions": "all", "work_mem": "9MB"}
 
 
+@pytest.mark.long
 async def test_only_a_chosen_value_overrides_the_instances_own():
     async def shown():
         async with await agent.connect() as session:

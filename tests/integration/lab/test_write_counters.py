@@ -118,6 +118,7 @@ def test_postgres_counts_whatever_it_logs():
             assert _counted(session, "select count(*) from t for update", fails=True) == NOTHING
 
 
+@pytest.mark.long
 def test_mysql_counts():
     with prepared_mysql() as server:
         dsn = f"mysql://{MASTER}:plain@127.0.0.1:{server.config.postgres_port}/boreal"

@@ -57,6 +57,7 @@ def test_debians_package_runs(open_directory: Path) -> None:
         assert all(str(server.engine.home.parents[2]) in path for (path,) in config)
 
 
+@pytest.mark.long
 def test_a_conda_installation_is_relocated(open_directory: Path) -> None:
     installed = open_directory / "closed" / "installed"
     installed.parent.mkdir(mode=0o700)

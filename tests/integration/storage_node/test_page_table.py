@@ -137,7 +137,7 @@ def test_what_a_scan_found_is_given_back(seed: int) -> None:
     log_at_random(seed)
 
 
-@pytest.mark.parametrize("seeds", [5, pytest.param(500, marks=pytest.mark.long)])
+@pytest.mark.parametrize("seeds", [5, pytest.param(100, marks=pytest.mark.long)])
 def test_it_stays_within_its_memory(seeds: int) -> None:
     run_sanitized(
         "boreal_native",

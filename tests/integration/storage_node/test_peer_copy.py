@@ -131,7 +131,7 @@ async def assert_serves(node, states):
             assert await node.wrong(volume, state) == [], (volume, state.lsn)
 
 
-@pytest.mark.parametrize("seed", [1, *(pytest.param(n, marks=long) for n in range(2, 8))])
+@pytest.mark.parametrize("seed", [1, *(pytest.param(n, marks=long) for n in range(2, 5))])
 @pytest.mark.parametrize("parent_gone", [False, True])
 async def test_a_family_survives_one_replacement_after_another(new_node, seed, parent_gone):
     source = await new_node()

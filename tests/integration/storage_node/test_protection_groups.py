@@ -274,6 +274,7 @@ async def test_a_learner_replaces_a_member_and_leaves_again(fleet):
     await until_async(lambda: not fleet.reports("sn-7"))
 
 
+@pytest.mark.long
 async def test_an_evicted_node_rebuilds_once_three_others_are_sound(fleet, monkeypatch):
     monkeypatch.setitem(engines.MODULES, "toy", toy_engine.__name__)
     volumes, evicted = [VOLUME, "clone"], fleet.nodes["sn-7"]

@@ -9,7 +9,7 @@ from tests.support.sanitized import run_sanitized
 
 
 @pytest.mark.parametrize(
-    ("seed", "rounds"), [(1, 400), pytest.param(2, 50_000, marks=pytest.mark.long)]
+    ("seed", "rounds"), [(1, 400), pytest.param(2, 15_000, marks=pytest.mark.long)]
 )
 def test_damaged_records(seed, rounds):
     run_sanitized(

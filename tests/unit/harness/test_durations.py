@@ -82,6 +82,13 @@ def test_a_record_changes_only_if_the_time_differs_clearly():
     assert durations.without_noise(measured, recorded) == measured | {"same": (10, 2)}
 
 
+def test_the_machines_speed_is_that_of_the_median_slow_test():
+    recorded = {f"test_a.py::test_{n}": Duration(10, 1) for n in range(3)}
+    measured = {name: Duration(s, 1) for name, s in zip(recorded, (19, 20, 90), strict=True)}
+    assert durations.slowdown(measured | {"test_a.py::test_new": Duration(5, 1)}, recorded) == 2
+    assert durations.slowdown(measured, {}) == 1
+
+
 def test_containers_start_first_and_then_the_longest_suites():
     seconds = {"unit/test_a.py": 5, "unit/aws_api/test_a.py": 6, "unit": 2, "deploy/test_a.py": 1}
     recorded = {name: Duration(each, 1) for name, each in seconds.items()}
