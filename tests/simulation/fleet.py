@@ -10,6 +10,7 @@ from boreal.errors import BorealError
 from boreal.observability import logs
 from boreal.quorum import epoch_of
 from boreal.rpc.edge import lineage_from_wire
+from boreal.security.encryption import Keys
 from compute_node.storage.group_client import members_of
 from control_plane import server
 from control_plane.runtime import Runtime
@@ -92,6 +93,7 @@ class StorageMachine(Machine):
             page_frames_port=4,
             keeps_pages=self.keeps_pages,
             history_bytes=self.fleet.history_bytes,
+            keys=self.fleet.keys,
             scrub_interval_s=0,
         )
         await log_process.serve(self.config, (lambda: self.pages) if self.keeps_pages else None)
@@ -143,9 +145,10 @@ class InstanceMachine(Machine):
 class Fleet:
     """A control plane, two instances, and six storage nodes in three zones, with one spare."""
 
-    def __init__(self, loop, directory, fail, *, page_copies, history_bytes, has_spare):
+    def __init__(self, loop, directory, fail, scenario):
         self.loop, self.network, self._fail = loop, loop.network, fail
-        self.page_copies, self.history_bytes = page_copies, history_bytes
+        self.page_copies, self.history_bytes = scenario.page_copies, scenario.history_bytes
+        self.keys = Keys(key=bytes(32)) if scenario.is_encrypted else Keys()
         self.invariants = Invariants(self, fail)
         self.held_down = []
         """The machines that a fault keeps from starting."""
@@ -157,9 +160,9 @@ class Fleet:
                 self,
                 f"sn-{number + 1}",
                 f"zone-{number // 2 % 3 + 1}",
-                keeps_pages=page_copies == 6 or number % 2 == 0,
+                keeps_pages=self.page_copies == 6 or number % 2 == 0,
             )
-            for number in range(6 + has_spare)
+            for number in range(6 + scenario.has_spare)
         ]
         self.instances = [InstanceMachine(self, f"db-{number}") for number in (1, 2)]
         machines = (ControlMachine(self, "control"), *self.nodes, *self.instances)

@@ -62,14 +62,7 @@ class _Run:
         self.loop = Loop(random.Random(scenario.seed))
         self.loop.network = Network(self.loop, scenario.delay_s)
         self.violation = None
-        self.fleet = Fleet(
-            self.loop,
-            directory,
-            self._fail,
-            page_copies=scenario.page_copies,
-            history_bytes=scenario.history_bytes,
-            has_spare=scenario.has_spare,
-        )
+        self.fleet = Fleet(self.loop, directory, self._fail, scenario)
         self._faults = self.fleet.faults
         self.awaited = {}
         """The futures of the faults that wait for a step, each with the step's pattern."""

@@ -66,6 +66,7 @@ class Scenario:
     faults: tuple[Fault, ...]
     page_copies: int = 6
     history_bytes: int = 0
+    is_encrypted: bool = False
     commits_per_s: float = 4.0
     delay_s: float = 0.0
     """The least time that a packet takes. With some, the writer has several groups in flight."""
@@ -127,4 +128,5 @@ def of_seed(seed):
         page_copies=random.choice((3, 6)),
         history_bytes=random.choice((0, 0, 512 << 10)),
         delay_s=random.choice((0, 0.005, 0.03)),
+        is_encrypted=random.random() < 0.3,
     )
