@@ -93,6 +93,9 @@ class GroupCommit:
         while self._in_flight and self._in_flight[0].end <= vdl:
             self.counts.durable += 1
             self.counts.took_s += self._clock() - self._in_flight.popleft().at
+        if vdl > self.end:  # a resumed copy, whose WAL a quorum had before it was sent
+            self.end = vdl
+            self._send()
         self._flush()
 
     @property

@@ -144,6 +144,16 @@ def test_wal_is_sent_in_groups() -> None:
     assert all_left(), "the engine has already waited for other commits"
 
 
+def test_wal_that_is_durable_before_it_is_sent_holds_up_no_group():
+    """A resumed copy finds its WAL on the nodes already."""
+    groups = GroupCommit(START, lambda: None, StoppedClock())
+    groups.arrived(START + 10)
+    groups.arrived(START + 20)
+    groups.durable(START + 20)
+    groups.arrived(START + 30)
+    assert groups.end == START + 30
+
+
 def test_a_fenced_outbox_refuses_wal_and_its_vdl_does_not_advance() -> None:
     vdls: list[Lsn] = []
     outbox = small_outbox(vdls.append)

@@ -124,7 +124,10 @@ async def test_a_disk_that_fills_under_several_groups_loses_none(far):
     await until_async(lambda: f.shipper.links[0].disk_full)
     assert server.vdl == full.state.scl < server.end
     full.has_space = True
-    f.shipper._links["sn-1"]._keep_contact()
+    link = f.shipper._links["sn-1"]
+    await f.idle()
+    link._sent_at -= QUIET["contact_interval_s"]
+    link._keep_contact()  # as its timer would
     await server.durable_to_the_end()
     assert full.log == f.sent
 
