@@ -262,7 +262,7 @@ class StorageLink:
         return self._sent_vdl >= self._outbox.vdl
 
     def _keep_contact(self) -> None:
-        """If the link has been idle, send an empty append, or the WAL that the node has refused."""
+        """Send an idle node an empty append, or the WAL that it has refused."""
         is_idle = not self._in_flight and self._buffer.start <= self._scl
         self._wants_probe = True
         if is_idle and monotonic() - self._sent_at >= self._timing.contact_interval_s / 2:
