@@ -336,4 +336,5 @@ if __name__ == "__main__":
     import pytest
 
     Mutation(BEYOND_THE_SIMULATION[sys.argv[1]], invariant=None).apply()
-    sys.exit(pytest.main([*f"tests/{sys.argv[1]}".split(), "-p", "no:cacheprovider"]))
+    options = ("-p", "no:cacheprovider", "--timeout=60")  # with its bug, a test may wait in vain
+    sys.exit(pytest.main([*f"tests/{sys.argv[1]}".split(), *options]))
