@@ -13,9 +13,8 @@ from tests.suites import SUITES, suite_of, suite_seconds
 
 MAKE_TEST = ("unit", "unit/aws_api", "unit/warehouse", "smoke")
 MAKE_TEST_BUDGET_S = 4 * 60
-CI_BUDGET_S = 55 * 60
-CI_LIMIT_S = 65 * 60
-"""The most that the budget may be raised to. CI is stopped after 90 minutes, and runs vary."""
+CI_BUDGET_S = 46 * 60
+"""CI is stopped after 90 minutes, and a slow machine takes up to 1.8 times the records."""
 SETUP_S = 60
 """What `make setup` adds to CI in a fresh clone. `make check` runs beside `make test`."""
 
@@ -26,7 +25,7 @@ def test_the_recorded_durations_fit_the_budgets():
     others_s = elapsed_s(suite_seconds(set(SUITES) - set(MAKE_TEST), recorded).values())
     remedy = "make tests cheaper or mark some `long`, then run their suites and `make durations`"
     assert make_test_s <= MAKE_TEST_BUDGET_S, remedy
-    assert SETUP_S + make_test_s + others_s <= CI_BUDGET_S <= CI_LIMIT_S, remedy
+    assert SETUP_S + make_test_s + others_s <= CI_BUDGET_S, remedy
 
 
 def test_every_test_file_is_in_a_suite():
