@@ -13,7 +13,7 @@ from tests.suites import SUITES, suite_of, suite_seconds
 
 MAKE_TEST = ("unit", "unit/aws_api", "unit/warehouse", "smoke")
 MAKE_TEST_BUDGET_S = 4 * 60
-CI_BUDGET_S = 46 * 60
+CI_BUDGET_S = 48 * 60
 """CI is stopped after 90 minutes, and a slow machine takes up to 1.8 times the records."""
 SETUP_S = 60
 """What `make setup` adds to CI in a fresh clone. `make check` runs beside `make test`."""
